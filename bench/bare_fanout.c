@@ -167,7 +167,7 @@ static void start(struct thread *t) {
     t->wake = eventfd(0, EFD_CLOEXEC);
     if (t->ep < 0 || t->wake < 0 || epoll_ctl(t->ep, EPOLL_CTL_ADD, t->wake, &e) != 0 ||
         pthread_create(&id, NULL, run, t) != 0) {
-        kl_bench_die("a thread cannot start: %s", strerror(errno));
+        kl_bench_die("cannot start a thread: %s", strerror(errno));
     }
 }
 

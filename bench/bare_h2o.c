@@ -82,7 +82,7 @@ static void start_loop(struct bare_loop *l, int *port) {
     }
     pthread_t thread;
     if (pthread_create(&thread, NULL, run_loop, l) != 0) {
-        kl_bench_die("no thread");
+        kl_bench_die("cannot start a thread");
     }
 }
 

@@ -187,7 +187,7 @@ uint64_t kl_bench_cpu_ns(int pid) {
     struct timespec t;
     int rc = clock_getcpuclockid(pid, &clock);
     if (rc != 0 || clock_gettime(clock, &t) != 0) {
-        kl_bench_die("the processor time of %d: %s", pid, strerror(rc ? rc : errno));
+        kl_bench_die("cannot read the CPU time of process %d: %s", pid, strerror(rc ? rc : errno));
     }
     return (uint64_t)t.tv_sec * 1000000000 + (uint64_t)t.tv_nsec;
 }

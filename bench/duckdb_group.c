@@ -43,7 +43,7 @@ static void load_library(void) {
     }
 #define RESOLVE(name)                                                                                                  \
     if ((p_##name = (__typeof__(&name))dlsym(lib, #name)) == NULL) {                                                   \
-        kl_bench_die("no %s", #name);                                                                                  \
+        kl_bench_die("missing symbol %s", #name);                                                                      \
     }
     FUNCTIONS(RESOLVE)
 }
@@ -64,7 +64,7 @@ static duckdb_connection open_database(const char *threads) {
     if (p_duckdb_create_config(&config) != DuckDBSuccess ||
         p_duckdb_set_config(config, "threads", threads) != DuckDBSuccess ||
         p_duckdb_open_ext(NULL, &db, config, &error) != DuckDBSuccess || p_duckdb_connect(db, &c) != DuckDBSuccess) {
-        kl_bench_die("DuckDB does not open: %s", error ? error : "");
+        kl_bench_die("cannot open DuckDB: %s", error ? error : "");
     }
     run_sql(c, "CREATE SCHEMA bench");
     return c;

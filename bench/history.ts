@@ -42,7 +42,7 @@ async function compare(title: string, parts: Record<string, () => Promise<number
     `${median(times[i]!).toFixed(1).padStart(9)} us  ${(median(times[i]!) / median(times[0]!)).toFixed(2)}`));
 }
 
-console.log(`load of the machine before: ${loadavg()[0]!.toFixed(1)}`);
+console.log(`load average before the run: ${loadavg()[0]!.toFixed(1)}`);
 const [server, pg] = await Promise.all([Server.start(), Postgres.start(['fsync=on'])]);
 const [root, peer] = [server.root(), await pg.connect()];
 
@@ -83,7 +83,7 @@ async function timed(sql: string, rows = ROWS, who = person): Promise<number> {
   assert.ok(!text.includes('skipped'));
   return us;
 }
-await compare(`UNDO of ${ROWS} changed rows (wanted: at most 50,000 us)`, {
+await compare(`UNDO of ${ROWS} changed rows (target: at most 50,000 us)`, {
   'one commit': async () => timed(`UNDO ${(await agent.write('UPDATE t.plain SET n = n + 1 WHERE TRUE')).change_id}`),
   [`${ROWS} commits, ALL BY TOKEN`]: async () => {
     const since = await person.value('SELECT CAST(now() AS TEXT)');
@@ -112,14 +112,14 @@ async function pgbench(clients: number, sql: string): Promise<number> {
 }
 
 const writes = [
-  ['UPDATE of one row (wanted: at most 1.3)', `UPDATE @ SET n = n + 1 WHERE id = {r:3:0:${ROWS - 1}}`,
+  ['UPDATE of one row (target: at most 1.3)', `UPDATE @ SET n = n + 1 WHERE id = {r:3:0:${ROWS - 1}}`,
     'UPDATE @ SET n = n + 1 WHERE owner = :client_id AND id = :id'],
   ['INSERT of one row', `INSERT INTO @ VALUES ({n:12}, 0, '${TEXT}')`,
     `INSERT INTO @ VALUES (:client_id, nextval('t.ids'), 0, '${TEXT}')`],
 ] as const;
 for (const [title, here, there] of writes) {
   for (const clients of [1, USERS]) {
-    await compare(`${title}, ${clients} client(s): time for each`, {
+    await compare(`${title}, ${clients} client(s): time per statement`, {
       'without HISTORY': () => load(clients, here.replace('@', 't.plain')),
       'with HISTORY': () => load(clients, here.replace('@', 't.kept')),
       'PostgreSQL, prepared': () => pgbench(clients, there.replace('@', 't.plain')),
@@ -134,15 +134,15 @@ await root.all(`${fill('t.plain', large)}; ${fill('t.kept', large)}`);
 const asOf = ` AS OF '${await root.value('SELECT CAST(now() AS TEXT)')}'`;
 await root.ok('UPDATE t.kept SET n = 1 WHERE id < 1000');
 const [byKey, one] = [`SELECT n FROM t.kept WHERE id = {r:7:0:${large - 1}}`, file('root', [root.token])];
-await compare(`a row by its key, of ${large}; 1,000 were changed since`, {
+await compare(`lookup by key among ${large} rows, 1,000 of which have changed`, {
   'now': () => load(1, byKey, one),
   'AS OF': () => load(1, byKey + asOf, one),
 });
-await compare('a sum over all of them', {
+await compare('sum over all rows', {
   'now': () => timed('SELECT sum(n) FROM t.kept', 1, root),
   'AS OF': () => timed(`SELECT sum(n) FROM t.kept${asOf}`, 1, root),
 });
-await compare('UPDATE of all of them', {
+await compare('UPDATE of all rows', {
   'without HISTORY': () => timed('UPDATE t.plain SET n = n + 1 WHERE TRUE', large, root),
   'with HISTORY': () => timed('UPDATE t.kept SET n = n + 1 WHERE TRUE', large, root),
 });

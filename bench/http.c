@@ -136,7 +136,7 @@ char *kl_bench_post(int port, const char *path, const char *token, const char *b
     if (ret_status != NULL) {
         *ret_status = status;
     } else if (status != 200) {
-        kl_bench_die("%s answered %d: %.300s\nto: %.300s", path, status, response, body);
+        kl_bench_die("%s returned status %d: %.300s\nrequest: %.300s", path, status, response, body);
     }
     return response;
 }
@@ -154,7 +154,7 @@ size_t kl_bench_http_take(const char *in, size_t len) {
         return 0;
     }
     if (r.status != 200) {
-        kl_bench_die("answered %d: %.*s", r.status, (int)r.body_len, in + r.head_len);
+        kl_bench_die("received status %d: %.*s", r.status, (int)r.body_len, in + r.head_len);
     }
     return r.head_len + r.body_len;
 }
@@ -166,7 +166,7 @@ void kl_bench_ask(int fd, const char *request, size_t request_len) {
     while (kl_bench_http_take(in, len) == 0) {
         ssize_t n = recv(fd, in + len, sizeof(in) - len, 0);
         if (n <= 0) {
-            kl_bench_die("the server closed the writer's connection, or its answer is too long");
+            kl_bench_die("the server closed the writer's connection, or its response is too long");
         }
         len += (size_t)n;
     }

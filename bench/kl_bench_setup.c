@@ -34,7 +34,7 @@ static char *log_in(int port, const char *user, const char *password) {
     char *answer = kl_bench_post(port, "/v1/api/auth/login", NULL, body, NULL);
     char *at = strstr(answer, "\"access_token\":\"");
     if (at == NULL) {
-        kl_bench_die("a login without access_token: %.300s", answer);
+        kl_bench_die("the login response has no access_token: %.300s", answer);
     }
     at += strlen("\"access_token\":\"");
     char *token = strndup(at, strcspn(at, "\""));

@@ -65,7 +65,7 @@ static void insert_rows(char **tokens, size_t n, uint64_t first, uint64_t rows) 
         uint64_t from = rows * i / n, to = rows * (i + 1) / n;
         shares[i] = (struct share){.token = tokens[i], .first = first + from, .rows = to - from};
         if (pthread_create(&shares[i].thread, NULL, insert_share, &shares[i]) != 0) {
-            kl_bench_die("no thread");
+            kl_bench_die("cannot start a thread");
         }
     }
     for (size_t i = 0; i < n; i++) {
@@ -79,7 +79,7 @@ static void print_rows(uint64_t first, uint64_t rows) {
     for (uint64_t i = 0; i < rows; i++) {
         size_t len = put_row(line, "%llu\t%llu\t%llu\t%s\t%s.%06d\n", first + i);
         if (fwrite(line, 1, len, stdout) != len) {
-            kl_bench_die("standard output is gone");
+            kl_bench_die("cannot write to standard output");
         }
     }
 }

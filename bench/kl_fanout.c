@@ -96,7 +96,7 @@ static size_t publish_insert(char *out, size_t size, uint64_t id) {
         (int)body_len, body);
     char *request = kl_bench_http_sql(cfg.publisher_token, sql, &len);
     if (len > size) {
-        kl_bench_die("a request of %zu bytes", len);
+        kl_bench_die("a request of %zu bytes is too long", len);
     }
     memcpy(out, request, len);
     free(request);
@@ -171,7 +171,7 @@ static size_t take_redis(struct kl_bench_conn *c, const char *in, size_t len) {
             return 0;
         }
         if (memcmp(in, ack, sizeof(ack) - 1) != 0) {
-            kl_bench_die("SUBSCRIBE was answered %.*s", (int)(len < 100 ? len : 100), in);
+            kl_bench_die("unexpected reply to SUBSCRIBE: %.*s", (int)(len < 100 ? len : 100), in);
         }
         s->subscribed = true;
         redis_subscribed++;
@@ -208,7 +208,7 @@ static size_t take_redis_ack(struct kl_bench_conn *c, const char *in, size_t len
         return 0;
     }
     if (in[0] != ':' || strtoul(in + 1, NULL, 10) != cfg.subscribers) {
-        kl_bench_die("PUBLISH was answered %.*s", (int)len, in);
+        kl_bench_die("unexpected reply to PUBLISH: %.*s", (int)len, in);
     }
     acknowledged++;
     return len;
@@ -275,8 +275,8 @@ static void check_counts(void) {
     for (unsigned i = 0; i < cfg.subscribers; i++) {
         uint64_t count = websockets != NULL ? websockets[i].count : redis_subs[i].count;
         if (count != published) {
-            kl_bench_die(
-                "subscriber %u had %llu of %llu events", i, (unsigned long long)count, (unsigned long long)published);
+            kl_bench_die("subscriber %u received %llu of %llu events", i, (unsigned long long)count,
+                (unsigned long long)published);
         }
     }
 }

@@ -44,8 +44,8 @@ static double check_alive(struct kl_bench_live *l) {
     while (heard < own) {
         kl_bench_loop_poll(&l->loop, 10000000);
         if (kl_bench_now_ns() - start > EVENT_TIMEOUT_NS) {
-            kl_bench_die(
-                "only %llu of %llu connections heard of a change", (unsigned long long)heard, (unsigned long long)own);
+            kl_bench_die("only %llu of %llu connections received the change", (unsigned long long)heard,
+                (unsigned long long)own);
         }
     }
     double ms = (double)(kl_bench_now_ns() - start) / 1e6;

@@ -166,12 +166,12 @@ static void on_readable(struct conn *c) {
     struct kl_bench_response r = {0};
     if (!kl_bench_http_parse(c->in, c->in_len, &r)) {
         if (c->in_len == sizeof(c->in)) {
-            kl_bench_die("a response above %d bytes", IN_SIZE);
+            kl_bench_die("a response exceeds %d bytes", IN_SIZE);
         }
         return;
     }
     if (r.head_len + r.body_len != c->in_len) {
-        kl_bench_die("more bytes than one response");
+        kl_bench_die("received extra bytes after the response");
     }
     take_response(c, &r, kl_bench_now_ns());
     c->in_len = 0;
@@ -228,7 +228,8 @@ static void measure(void) {
     client_cpu = own_cpu_us() - client_cpu;
     server_cpu = cfg.pid ? kl_bench_cpu_ns(cfg.pid) - server_cpu : 0;
     if (errors > 0 || answered == 0) {
-        kl_bench_die("%llu errors, %llu answers: no report", (unsigned long long)errors, (unsigned long long)answered);
+        kl_bench_die("no report: %llu errors, %llu successful responses", (unsigned long long)errors,
+            (unsigned long long)answered);
     }
     struct kl_bench_results r = {0};
     kl_bench_result(&r, "throughput", (double)answered / seconds);
@@ -254,7 +255,7 @@ static enum mode parse_mode(const char *text) {
             return (enum mode)i;
         }
     }
-    kl_bench_die("--mode is insert, select, sql or raw");
+    kl_bench_die("--mode must be insert, select, sql or raw");
 }
 
 int main(int argc, char **argv) {

@@ -33,7 +33,7 @@ static struct kl_bench_ws_frame unpack(const struct kl_bench_ws_frame *f) {
         .next_out = (unsigned char *)text,
         .avail_out = TEXT_MAX};
     if (inflateInit2(&z, 16 + MAX_WBITS) != Z_OK || inflate(&z, Z_FINISH) != Z_STREAM_END) {
-        kl_bench_die("a binary message that is not gzip");
+        kl_bench_die("a binary message is not valid gzip");
     }
     plain.len = z.total_out;
     inflateEnd(&z);
@@ -80,11 +80,12 @@ static uint64_t one_snapshot(struct kl_bench_live *live, struct kl_bench_sub *s)
     while (!complete) {
         kl_bench_loop_poll(&live->loop, POLL_NS);
         if (kl_bench_now_ns() - start > TIMEOUT_NS) {
-            kl_bench_die("no whole snapshot within 10 s, but %llu rows", (unsigned long long)rows);
+            kl_bench_die("the snapshot is incomplete after 10 s, with %llu rows", (unsigned long long)rows);
         }
     }
     if (rows != cfg.rows) {
-        kl_bench_die("a snapshot of %llu rows instead of %llu", (unsigned long long)rows, (unsigned long long)cfg.rows);
+        kl_bench_die(
+            "the snapshot has %llu rows instead of %llu", (unsigned long long)rows, (unsigned long long)cfg.rows);
     }
     kl_bench_ws_send(s->conn.fd, KL_WS_TEXT, end, sizeof(end) - 1);
     return last_ns - start;

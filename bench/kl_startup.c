@@ -92,10 +92,10 @@ static int wait_for_port(const struct run *r, uint64_t start) {
         }
         if (waitpid(r->pid, &status, WNOHANG) == r->pid) {
             running = 0;
-            kl_bench_die("the server ended while starting: see %s", r->log);
+            kl_bench_die("the server exited during startup; see %s", r->log);
         }
         if (kl_bench_now_ns() - start > START_TIMEOUT_MS * 1000000ULL) {
-            kl_bench_die("the server did not start: see %s", r->log);
+            kl_bench_die("the server did not start; see %s", r->log);
         }
         struct timespec pause = {.tv_nsec = 200000};
         nanosleep(&pause, NULL);
@@ -109,14 +109,14 @@ static void stop_server(struct run *r, struct kl_bench_samples *stops) {
     kill(r->pid, SIGTERM);
     while (waitpid(r->pid, &status, WNOHANG) != r->pid) {
         if (kl_bench_now_ns() - start > STOP_TIMEOUT_MS * 1000000ULL) {
-            kl_bench_die("the server does not stop: see %s", r->log);
+            kl_bench_die("the server did not stop; see %s", r->log);
         }
         struct timespec pause = {.tv_nsec = 1000000};
         nanosleep(&pause, NULL);
     }
     running = 0;
     if (!WIFEXITED(status) || WEXITSTATUS(status) != 0) {
-        kl_bench_die("the server ended with status %d: see %s", status, r->log);
+        kl_bench_die("the server exited with status %d; see %s", status, r->log);
     }
     kl_bench_samples_add(stops, kl_bench_now_ns() - start);
     nftw(r->data, remove_one, 16, FTW_DEPTH | FTW_PHYS);

@@ -197,7 +197,7 @@ static void check(unsigned level) {
         while (heard == before) {
             kl_bench_loop_poll(&live.loop, POLL_NS);
             if (kl_bench_now_ns() - start > TIMEOUT_NS) {
-                kl_bench_die("the subscription %s has not heard of its row", wanted);
+                kl_bench_die("subscription %s did not receive its row", wanted);
             }
         }
     }
@@ -277,7 +277,7 @@ static void measure(struct kl_bench_results *r) {
 static void read_levels(char *list) {
     for (char *at = strtok(list, ","); at != NULL; at = strtok(NULL, ",")) {
         if (cfg.n_levels == LEVELS_MAX) {
-            kl_bench_die("--levels has more than %d", LEVELS_MAX);
+            kl_bench_die("--levels has more than %d values", LEVELS_MAX);
         }
         levels[cfg.n_levels++].n = kl_bench_number("levels", at, 0, 100000000);
     }

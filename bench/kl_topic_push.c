@@ -21,7 +21,7 @@ static struct kl_bench_conn writer;
 
 static void hear(int part) {
     if (heard_ns[part] != 0) {
-        kl_bench_die("part %d came twice", part);
+        kl_bench_die("part %d arrived twice", part);
     }
     heard_ns[part] = kl_bench_now_ns();
 }
@@ -87,7 +87,7 @@ static void write_row(struct kl_bench_live *live, const char *table) {
     while (heard_ns[EVENT] == 0 || heard_ns[MESSAGE] == 0 || heard_ns[ANSWER] == 0) {
         kl_bench_loop_poll(&live->loop, 100000000);
         if (kl_bench_now_ns() - sent_ns > 10000000000ULL) {
-            kl_bench_die("a write without its event, message or answer");
+            kl_bench_die("timed out waiting for the event, message or response of a write");
         }
     }
 }

@@ -147,7 +147,7 @@ static const char *read_reply(const char *in, const char *end, struct ids *ids) 
     long n = strtol(in + 1, NULL, 10);
     const char *at = line + 1;
     if (in[0] == '-') {
-        kl_bench_die("Redis says %.*s", (int)(line - in), in);
+        kl_bench_die("Redis returned an error: %.*s", (int)(line - in), in);
     }
     if (in[0] == '$') {
         if (end - at < n + 2) {
@@ -248,7 +248,7 @@ int main(int argc, char **argv) {
     kl_bench_options(argc, argv, options);
     bool redis = strncmp(mode, "redis", 5) == 0, pushed = strcmp(mode, "ws") == 0;
     if (redis ? path == NULL : port == 0 || n_tokens == 0) {
-        kl_bench_die("--port and --tokens, or --socket are needed");
+        kl_bench_die("specify --port and --tokens, or --socket");
     }
     struct kl_bench_live live = {.port = port, .on_message = on_message};
     uint64_t begun = kl_bench_now_ns(), last = begun, before = 0;

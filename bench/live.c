@@ -48,7 +48,7 @@ static void on_frame(struct kl_bench_sub *s, const struct kl_bench_ws_frame *f) 
     case KL_WS_CLOSE:
         kl_bench_die("the server closed a WebSocket: %.*s", f->len > 2 ? (int)f->len - 2 : 0, f->data + 2);
     default:
-        kl_bench_die("a frame with opcode %d", f->opcode);
+        kl_bench_die("unexpected frame with opcode %d", f->opcode);
     }
 }
 
@@ -93,7 +93,7 @@ size_t kl_bench_subscribe_text(char *out, size_t size, const char *id, const cha
     int len = snprintf(out, size, "{\"type\":\"subscribe\",\"subscription\":{\"id\":\"%s\",\"sql\":\"%s\"%s%s}}", id,
         sql, options ? ",\"options\":" : "", options ? options : "");
     if (len < 0 || (size_t)len >= size) {
-        kl_bench_die("a subscription of %d bytes", len);
+        kl_bench_die("a subscribe message of %d bytes is too long", len);
     }
     return (size_t)len;
 }

@@ -66,7 +66,7 @@ static void on_readable(struct kl_bench_loop *l, struct kl_bench_conn *c) {
     }
     size_t len = c->kept_len + (size_t)n, used = c->take(c, l->in, len);
     if (len - used == IN_SIZE) {
-        kl_bench_die("a message above %d bytes", IN_SIZE);
+        kl_bench_die("a message exceeds %d bytes", IN_SIZE);
     }
     keep(c, l->in + used, len - used);
 }

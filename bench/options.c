@@ -48,7 +48,7 @@ void kl_bench_options(int argc, char **argv, const struct kl_bench_option *optio
     }
     for (i = 0; i < n; i++) {
         if (options[i].needed && !given[i]) {
-            kl_bench_die("--%s is needed", options[i].name);
+            kl_bench_die("--%s is required", options[i].name);
         }
     }
 }

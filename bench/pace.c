@@ -45,7 +45,7 @@ void kl_bench_pace_run(struct kl_bench_pace *p, struct kl_bench_loop *l) {
             last = p->heard + p->answered;
             last_ns = kl_bench_now_ns();
         } else if (now - last_ns > TIMEOUT_NS) {
-            kl_bench_die("%llu writes were sent, %llu answered, %llu events came", (unsigned long long)p->sent,
+            kl_bench_die("timed out after %llu writes, %llu responses and %llu events", (unsigned long long)p->sent,
                 (unsigned long long)p->answered, (unsigned long long)p->heard);
         }
     }
@@ -53,7 +53,7 @@ void kl_bench_pace_run(struct kl_bench_pace *p, struct kl_bench_loop *l) {
 
 void kl_bench_pace_heard(struct kl_bench_pace *p, uint64_t i) {
     if (i >= p->sent || p->writes[i].event_ns != 0) {
-        kl_bench_die("an event that no write made, or a second one: %llu", (unsigned long long)i);
+        kl_bench_die("unexpected or duplicate event: %llu", (unsigned long long)i);
     }
     p->writes[i].event_ns = kl_bench_now_ns();
     p->heard++;

@@ -45,7 +45,7 @@ async function pgbench(port: number, script: string): Promise<number> {
   return Number(/tps = ([\d.]+)/.exec(stdout)![1]);
 }
 
-console.log(`load of the machine before: ${loadavg()[0]!.toFixed(1)}`);
+console.log(`load average before the run: ${loadavg()[0]!.toFixed(1)}`);
 const peerPort = await freePort();
 const [server, peer] = await Promise.all([Server.start(), Postgres.start(
   ['listen_addresses=127.0.0.1', `port=${peerPort}`, 'fsync=on', 'shared_buffers=512MB', 'max_wal_size=4GB'])]);
@@ -68,8 +68,8 @@ async function compare(state: string): Promise<void> {
       }
     }
     const [a, b] = rates.map((all) => median(all.slice(1))) as [number, number];
-    console.log(`  pgbench ${script}, ${what}: ${a.toFixed(0)} a second, PostgreSQL ${b.toFixed(0)}: ` +
-      `${(a / b).toFixed(2)} times (wanted: at least 1.0)`);
+    console.log(`  pgbench ${script}, ${what}: ${a.toFixed(0)} per second, PostgreSQL ${b.toFixed(0)}: ` +
+      `${(a / b).toFixed(2)} times (target: at least 1.0)`);
   }
 }
 

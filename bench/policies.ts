@@ -27,7 +27,7 @@ function file(name: string, lines: string[]): string {
   return join(dir, name);
 }
 
-console.log(`load of the machine before: ${loadavg()[0]!.toFixed(1)}`);
+console.log(`load average before the run: ${loadavg()[0]!.toFixed(1)}`);
 const [server, pg] = await Promise.all([Server.start(), Postgres.start()]);
 const [root, peer] = [server.root(), await pg.connect()];
 
@@ -92,14 +92,14 @@ const [one, all] = [file('one', [people[0]!.token]), file('all', people.map((use
 const mean = async (sql: string) => 1e6 / (await load(one, sql, '"row_count":50')).throughput!;
 const newest = (table: string, room: string) =>
   `SELECT id, room, sender, body FROM t.${table} WHERE room = ${room} ORDER BY id DESC LIMIT 50`;
-await compare('the newest 50 of a room, 1 client (wanted: at most 1.2, and less than PostgreSQL)', {
+await compare('newest 50 messages of a room, 1 client (target: at most 1.2, and less than PostgreSQL)', {
   'without a policy': () => mean(newest('plain', '{r:2:0:49}')),
   'with the policy': () => mean(newest('messages', '{r:2:0:49}')),
   'PostgreSQL with the policy, prepared': () => pgbench(newest('messages', ':room')),
-  'PostgreSQL without': () => pgbench(newest('plain', ':room')),
+  'PostgreSQL without a policy': () => pgbench(newest('plain', ':room')),
 });
 const ofAll = 'SELECT id, room, sender, body FROM t.messages ORDER BY id DESC LIMIT 50';
-await compare('the newest 50 of all 50 rooms, which the statement does not name', {
+await compare('newest 50 messages of all 50 rooms, without a room filter in the statement', {
   'with the policy': () => mean(ofAll),
   'PostgreSQL with the policy, prepared': () => pgbench(ofAll),
 });
@@ -115,7 +115,7 @@ async function fanOut(table: string, publisher: string): Promise<number> {
   return (await measure('kl_fanout', '--server', 'kalamdb', '--table', table, '--tokens', all,
     '--publisher-token', publisher, '--subscribers', String(WATCHERS), '--one-by-one', '300')).p50_us!;
 }
-await compare(`one INSERT until the last of ${WATCHERS} members has it, p50 (wanted: at most 1.1)`, {
+await compare(`time from an INSERT until all ${WATCHERS} members have received it, p50 (target: at most 1.1)`, {
   'without policies': () => fanOut('t.open', file('root', [server.rootToken()])),
   'with policies': () => fanOut('t.room', one),
 });
@@ -137,10 +137,10 @@ const remove = "DELETE FROM t.members WHERE user_id = 'u1' AND room = 20000";
 const [beside] = await Promise.all([neighbour(), root.ok(remove)]);
 socket.send({ type: 'sync', id: 1 });
 await socket.find((m) => m.type === 'synced', 0, 60_000);
-console.log('somebody who watches a room of 100,000 messages is removed');
+console.log('removing a member who subscribes to a room of 100,000 messages');
 show(`  until ${deleted} deletions have arrived`, `${(last - from).toFixed(0).padStart(6)} ms`);
 for (const [when, times] of Object.entries({ before: quiet, meanwhile: beside })) {
-  show(`  another user's INSERTs ${when}: p99, the worst`,
+  show(`  another user's INSERTs ${when}: p99, maximum`,
     `${times.p99_us!.toFixed(0).padStart(6)} us  ${times.max_us!.toFixed(0)} us`);
 }
 

@@ -69,7 +69,7 @@ static bool send_message(uint64_t i) {
 static size_t take_answers(struct kl_bench_conn *c, const char *in, size_t len) {
     (void)c;
     if (in[0] == '-') {
-        kl_bench_die("Redis says %.*s", (int)len, in);
+        kl_bench_die("Redis returned an error: %.*s", (int)len, in);
     }
     for (size_t i = 0; i < len; i++) {
         lines += in[i] == '\n';
@@ -89,7 +89,7 @@ static size_t take_head(const char *in, size_t len) {
         return 0;
     }
     if (memcmp(in, head, sizeof(head) - 1) != 0) {
-        kl_bench_die("an XREAD reply that cannot be read: %.*s", (int)len, in);
+        kl_bench_die("cannot parse an XREAD reply: %.*s", (int)len, in);
     }
     in_reply = strtoull(in + sizeof(head) - 1, NULL, 10);
     return (size_t)(end + 1 - in);

@@ -44,9 +44,9 @@ async function exact(server: Server): Promise<void> {
   };
   const bare = await run('bare_vectors', '--rows', String(rows), '--dim', String(dim));
   show('10,000 x 768, exact: nearest ten, p50 over HTTP', await ask(''));
-  show('the same WHERE topic = 3', await ask('WHERE topic = 3'));
+  show('with WHERE topic = 3', await ask('WHERE topic = 3'));
   show('a bare scan of the same bytes', bare.scan_us!);
-  show('the same with distances', bare.distance_us!);
+  show('a bare scan with distances', bare.distance_us!);
 }
 
 // Returns a generator of embeddings that occupy only a part of their space, as in bare_hnsw.
@@ -93,12 +93,12 @@ async function indexed(server: Server): Promise<void> {
     '--sql', `SELECT id FROM v.pages ORDER BY embedding <=> '[${query}]' LIMIT 10`);
   console.log(`${rows} x ${dim} with an index: recall ${hits / 1000}; the library alone ${bare.recall}`);
   show('nearest ten, p50 over HTTP', p50_us!);
-  show('a search of the library alone', bare.search_us!);
-  show('CREATE INDEX, a row', built * 1000);
-  show('a row into the library alone', bare.add_us!);
+  show('search in the library alone', bare.search_us!);
+  show('CREATE INDEX, per row', built * 1000);
+  show('insert into the library alone, per row', bare.add_us!);
 }
 
-console.log(`load of the machine before: ${loadavg()[0]!.toFixed(1)}`);
+console.log(`load average before the run: ${loadavg()[0]!.toFixed(1)}`);
 const server = await Server.start();
 writeFileSync(token, server.rootToken());
 await exact(server);

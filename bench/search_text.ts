@@ -44,7 +44,7 @@ function pgbench(pg: Postgres, script: string): number {
   return 1000 * Number(/latency average = ([\d.]+) ms/.exec(text)![1]);
 }
 
-console.log(`load of the machine before: ${loadavg()[0]!.toFixed(1)}`);
+console.log(`load average before the run: ${loadavg()[0]!.toFixed(1)}`);
 const [server, pg] = await Promise.all([Server.start(), Postgres.start()]);
 writeFileSync(token, server.rootToken());
 const [root, peer] = [server.root(), await pg.connect()];
@@ -67,7 +67,7 @@ await eventually(async () => {
     throw new Error('not indexed yet');
   }
 }, 120_000);
-show('100,000 messages are indexed after the first search in', `${Date.now() - started} ms`);
+show('time to index 100,000 messages after the first search', `${Date.now() - started} ms`);
 
 const rare = await load(server, `SELECT id, body FROM t.m WHERE body @@ 'rare{r:4:0:9999}'`, 1);
 show('KalamDB: a rare word, p50 over HTTP', ms(rare.p50_us!));
@@ -88,9 +88,9 @@ async function insert(table: string): Promise<string> {
   while (!done) {
     await root.ok(`SELECT id FROM t.m WHERE body @@ 'rare0001'`);
   }
-  return `${Math.round((await inserting).throughput!)} a second`;
+  return `${Math.round((await inserting).throughput!)} per second`;
 }
 show('INSERT, 64 clients, without a text index', await insert('bare'));
-show('INSERT, 64 clients, with one', await insert('m'));
+show('INSERT, 64 clients, with a text index', await insert('m'));
 await Promise.all([server.stop(), pg.stop()]);
 process.exit(0);

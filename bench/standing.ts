@@ -56,7 +56,7 @@ async function insert(server: Server, table: string, n: number): Promise<number>
 const median = (values: number[]) => values.sort((a, b) => a - b)[values.length >> 1]!;
 const since = (start: number) => `${((performance.now() - start) / 1000).toFixed(1)} s`;
 
-console.log(`load ${loadavg()[0]!.toFixed(2)}; ${queries} queries; microseconds of the writer for each row`);
+console.log(`load ${loadavg()[0]!.toFixed(2)}; ${queries} queries; writer CPU time per row, in microseconds`);
 for (const [name, condition, ending] of cases) {
   const [plain, server] = [await Server.start(), await Server.start()];
   for (const s of [plain, server]) {

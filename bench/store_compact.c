@@ -15,16 +15,16 @@ int main(int argc, char **argv) {
     char **names, *error = NULL;
     size_t n;
     if (argc != 2) {
-        kl_bench_die("store_compact FOLDER");
+        kl_bench_die("usage: store_compact DIR");
     }
     rocksdb_cache_t *cache = rocksdb_cache_create_lru((size_t)64 << 20);
     rocksdb_env_t *env = rocksdb_create_default_env();
     rocksdb_load_latest_options(argv[1], env, false, cache, &db_options, &n, &names, &cf_options, &error);
-    check("its options", error);
+    check("cannot load the store's options", error);
     rocksdb_column_family_handle_t **families = kl_bench_alloc(n * sizeof(*families));
     rocksdb_t *db = rocksdb_open_column_families(db_options, argv[1], (int)n, (const char *const *)names,
         (const rocksdb_options_t *const *)cf_options, families, &error);
-    check("opening it", error);
+    check("cannot open the store", error);
     rocksdb_compactoptions_t *how = rocksdb_compactoptions_create();
     rocksdb_compactoptions_set_bottommost_level_compaction(how, 2); /* 2 forces compaction of the bottom level */
     for (size_t i = 0; i < n; i++) {

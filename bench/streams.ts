@@ -73,7 +73,7 @@ async function catchUp(peer: Peer): Promise<number> {
   while (all.length < 21) {
     const began = performance.now();
     if (!(await ask(peer, 'GET', 'late?offset=-1')).headers['stream-up-to-date']) {
-      throw new Error(`${peer.name} has not sent all of it`);
+      throw new Error(`${peer.name} did not return the whole stream`);
     }
     all.push(performance.now() - began);
   }
@@ -93,7 +93,7 @@ async function startReference(): Promise<Peer> {
     { cwd: installed('durable-streams'), stdio: ['ignore', 'pipe', 'inherit'] });
   process.on('exit', () => child.kill());
   const base = await new Promise<string>((resolve, reject) => {
-    child.on('exit', () => reject(new Error('the reference server has ended')));
+    child.on('exit', () => reject(new Error('the reference server exited')));
     child.stdout.on('data', (text) => /^at (\S+)/m.exec(String(text))?.slice(1).forEach(resolve));
   });
   return { name: 'reference', base, token: '', stop: () => child.kill() };

@@ -52,7 +52,7 @@ static const char *read_hole(struct kl_bench_template *t, const char *at) {
         sscanf(at, "{r:%u:%llu:%llu}%n", &width, &min, &max, &used);
     }
     if (used == 0 || width < 1 || width > WIDTH_MAX || max < min) {
-        kl_bench_die("a placeholder that is none: %.40s", at);
+        kl_bench_die("invalid placeholder: %.40s", at);
     }
     struct kl_bench_hole *h = add_hole(t);
     h->width = width;
@@ -65,7 +65,7 @@ static const char *read_hole(struct kl_bench_template *t, const char *at) {
 static void expand(struct kl_bench_template *t, const char *text, struct text *out) {
     while (*text) {
         if (*text == MARK) {
-            kl_bench_die("a statement cannot hold %c", MARK);
+            kl_bench_die("a statement must not contain %c", MARK);
         }
         if (*text != '{') {
             append(out, *text++);
@@ -89,7 +89,7 @@ static void find_holes(struct kl_bench_template *t, size_t body_at) {
     for (size_t i = 0; i < t->n_holes; i++) {
         at = strchr(at, MARK);
         if (at == NULL || strspn(at, "~") != t->holes[i].width) {
-            kl_bench_die("two placeholders need something between them");
+            kl_bench_die("placeholders must not be adjacent");
         }
         t->holes[i].at = (size_t)(at - t->request);
         at += t->holes[i].width;

@@ -23,7 +23,7 @@ function run(program: string, ...args: string[]): Record<string, number> {
 }
 const take = (mode: string, ...args: string[]) =>
   run('kl_topic_take', '--mode', mode, '--duration-ms', String(seconds * 1000), ...args).messages_per_s!;
-const show = (what: string, rate: number) => console.log(`${what.padEnd(44)} ${Math.round(rate)} a second`);
+const show = (what: string, rate: number) => console.log(`${what.padEnd(44)} ${Math.round(rate)} per second`);
 
 async function consume(server: Server): Promise<void> {
   const root = server.root();
@@ -35,7 +35,7 @@ async function consume(server: Server): Promise<void> {
     await root.ok(`INSERT INTO t.rows SELECT i, '${value}' FROM ${series} AS g(i)`);
   }
   const who = ['--port', String(server.port), '--tokens', token];
-  show('KalamDB over HTTP: take, acknowledge', take('http', ...who));
+  show('KalamDB over HTTP: consume, acknowledge', take('http', ...who));
   show('KalamDB over a WebSocket, one batch ahead', take('ws', ...who));
 }
 
@@ -70,7 +70,7 @@ async function inserts(server: Server): Promise<void> {
   }
 }
 
-console.log(`load of the machine before: ${loadavg()[0]!.toFixed(1)}`);
+console.log(`load average before the run: ${loadavg()[0]!.toFixed(1)}`);
 const server = await Server.start();
 const port = ['--port', String(server.port)];
 writeFileSync(token, server.rootToken());

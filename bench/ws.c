@@ -25,7 +25,7 @@ bool kl_bench_ws_upgraded(const char *in, size_t len, size_t *ret_len) {
         return false;
     }
     if (strncmp(in, "HTTP/1.1 101", 12) != 0) {
-        kl_bench_die("the upgrade was refused: %.*s", (int)len, in);
+        kl_bench_die("the upgrade was rejected: %.*s", (int)len, in);
     }
     *ret_len = (size_t)(end - in) + 4;
     return true;
@@ -64,7 +64,7 @@ bool kl_bench_ws_parse(const char *in, size_t len, struct kl_bench_ws_frame *ret
         return false;
     }
     if (!(p[0] & 0x80) || (p[0] & 0x0f) == 0 || (p[1] & 0x80)) {
-        kl_bench_die("a fragmented or masked frame from the server");
+        kl_bench_die("the server sent a fragmented or masked frame");
     }
     uint64_t body = p[1];
     size_t head = 2;
@@ -83,7 +83,7 @@ bool kl_bench_ws_parse(const char *in, size_t len, struct kl_bench_ws_frame *ret
         }
     }
     if (body > FRAME_MAX) {
-        kl_bench_die("a frame of %llu bytes", (unsigned long long)body);
+        kl_bench_die("a frame of %llu bytes is too long", (unsigned long long)body);
     }
     if (len - head < body) {
         return false;

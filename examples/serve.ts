@@ -16,5 +16,5 @@ export async function servePage(folder: string): Promise<void> {
   const { PORT } = process.env;
   // If another example is using port 5180, a free port is chosen.
   const { port } = await (PORT ? serve(Number(PORT)) : serve(5180).catch(() => serve(0)));
-  console.log(`open http://127.0.0.1:${port} in a browser, Ctrl+C ends it`);
+  console.log(`open http://127.0.0.1:${port} in a browser; press Ctrl+C to stop`);
 }

@@ -53,7 +53,7 @@ function check(from: string, to: string, how: string) {
 
 const sources = files("src");
 for (const file of sources) {
-    if (place(file) === undefined) upward.push(`${file} is in a folder that no CMakeLists.txt names`);
+    if (place(file) === undefined) upward.push(`${file} is in a directory that no CMakeLists.txt lists`);
     for (const m of readFileSync(file, "utf8").matchAll(/^#include "([^"]+)"/gm)) {
         if (existsSync(`src/${m[1]}`)) check(file, `src/${m[1]}`, "includes");
     }
@@ -89,7 +89,7 @@ for (const [file, names] of needs) {
         if (other && other !== file && !to.has(other) && !data.has(name)) to.set(other, name);
         if (other) check(file, other, `calls ${name} of`);
         if (doors.has(name) && dirname(file) !== doors.get(name))
-            upward.push(`${file} calls ${name}, which is for ${doors.get(name)}/ alone`);
+            upward.push(`${file} calls ${name}, which only ${doors.get(name)}/ may call`);
     }
     calls.set(file, to);
 }
@@ -119,8 +119,8 @@ function print(lines: string[]) {
 const fine = upward.length <= steps && circles.length <= large;
 if (!fine || args.includes("--all")) {
     print(upward.sort());
-    print(circles.map((c) => `circle of ${c.length} files: ${c.join(" ")}`));
+    print(circles.map((c) => `cycle of ${c.length} files: ${c.join(" ")}`));
 }
-console.log(`${sources.length} files, ${upward.length} steps upward, ${circles.length} circles of more than ` +
+console.log(`${sources.length} files, ${upward.length} layer violations, ${circles.length} cycles of more than ` +
     `${MAX_CIRCLE} files`);
 process.exit(fine ? 0 : 1);

@@ -141,7 +141,7 @@ export function readMessages(): Messages {
     } else {
       const f = field(macro, args);
       if (f) open!.fields.push(f);
-      else if (macro !== 'END' && macro !== 'ALIAS') throw new Error(`KL_${macro} means nothing here`);
+      else if (macro !== 'END' && macro !== 'ALIAS') throw new Error(`unexpected macro KL_${macro}`);
     }
   }
   return all;
@@ -157,8 +157,8 @@ function alias(name: string, type: string): string {
 
 function typescript(m: Messages): string {
   const out = [
-    '// Bodies of HTTP requests and answers, and WebSocket messages.',
-    '// Made from api/messages.def by scripts/messages.ts: do not edit.\n',
+    '// Types of HTTP request bodies, HTTP response bodies and WebSocket messages.',
+    '// Generated from api/messages.def by scripts/messages.ts. Do not edit.\n',
   ];
   for (const t of m.types) {
     out.push(`/** ${t.doc} */`);
@@ -173,9 +173,9 @@ function typescript(m: Messages): string {
     }
     out.push(t.rest ? '};\n' : '}\n');
   }
-  out.push('/** What a client sends over a WebSocket. */', `${alias('ClientMessage', m.fromClient.join(' | '))}\n`);
-  out.push('/** What the server sends over a WebSocket. */', `${alias('ServerMessage', m.fromServer.join(' | '))}\n`);
-  out.push('/** Bodies by method and path. */', 'export interface Endpoints {');
+  out.push('/** A WebSocket message from the client. */', `${alias('ClientMessage', m.fromClient.join(' | '))}\n`);
+  out.push('/** A WebSocket message from the server. */', `${alias('ServerMessage', m.fromServer.join(' | '))}\n`);
+  out.push('/** The body types of each endpoint, by method and path. */', 'export interface Endpoints {');
   for (const e of m.endpoints) {
     const bodies = `{ request: ${e.request ?? 'undefined'}; answer: ${e.answer}; error: ${e.error} }`;
     out.push(`  /** ${e.doc} */`, `  '${e.method} ${e.path}': ${bodies};`);
@@ -194,12 +194,15 @@ function reference(m: Messages): string {
   const out = [
     '# Messages',
     '',
-    'Bodies of HTTP requests and answers, and WebSocket messages, from `api/messages.def`. [wire.md](../wire.md) says',
-    'how they are used, with an example of each. Types are written as in TypeScript; a field with `?` may be absent.',
+    '<!-- Generated from api/messages.def by scripts/messages.ts. Do not edit. -->',
+    '',
+    'This page lists the fields of every HTTP request, HTTP response and WebSocket message. For examples, see the',
+    '[HTTP API](http.md) and the [WebSocket protocol](websocket.md). Types use TypeScript syntax, and a field marked',
+    'with `?` is optional.',
     '',
     '## HTTP',
     '',
-    '| | request | answer | error | |',
+    '| Endpoint | Request | Response | Error | Description |',
     '|---|---|---|---|---|',
     ...m.endpoints.map((e) => {
       const types = [e.request ?? '', e.answer, e.error].map(linked).join(' | ');
@@ -216,17 +219,17 @@ function reference(m: Messages): string {
     '## Types',
   ];
   for (const t of m.types) {
-    out.push('', `### ${t.name}`, '', t.doc + (t.kind === 'struct' && t.closed ? ' Unknown fields are refused.' : ''));
+    out.push('', `### ${t.name}`, '', t.doc + (t.kind === 'struct' && t.closed ? ' Unknown fields are rejected.' : ''));
     if (t.kind === 'value') {
       out.push('', linked(t.type).replaceAll('\\|', '|'));
       continue;
     }
-    out.push('', '| field | type | |', '|---|---|---|');
+    out.push('', '| Field | Type | Description |', '|---|---|---|');
     for (const f of t.fields) {
       const limit = f.max ? ` At most ${f.max} bytes.` : '';
       out.push(`| \`${f.name}${f.optional ? '?' : ''}\` | ${linked(f.type)} | ${f.doc}${limit} |`);
     }
-    if (t.rest) out.push('', `And the fields of ${linked(t.rest)}.`);
+    if (t.rest) out.push('', `It also has the fields of ${linked(t.rest)}.`);
   }
   return `${out.join('\n')}\n`;
 }

@@ -81,8 +81,8 @@ function operation(e: Endpoint, isDownload: boolean, errors: Map<number, string[
   const body = { ...(e.request && json(e.request)),
     ...(e.body && { [e.body.media]: { schema: { description: e.body.doc } } }) };
   const success = e.answer === 'websocket'
-    ? { 101: { description: 'A WebSocket from now on.' }, 426: { description: 'The request asks for none.' } }
-    : { 200: { description: 'Done.', content: isDownload ? { [e.answer]: {} } : json(e.answer) } };
+    ? { 101: { description: 'Upgraded to a WebSocket.' }, 426: { description: 'Not an upgrade request.' } }
+    : { 200: { description: 'Success.', content: isDownload ? { [e.answer]: {} } : json(e.answer) } };
   return {
     operationId: (e.method.toLowerCase() + e.path.replace(/[{}]|\.json/g, '').replace(/\W+/g, '_')).replace(/_$/, ''),
     summary: e.doc,
@@ -109,13 +109,13 @@ export function openapi(m: Messages, errors: Map<number, string[]>): string {
     openapi: '3.1.0',
     info: {
       title: 'KalamDB', version: 'v1', license: { name: 'Apache-2.0', identifier: 'Apache-2.0' },
-      description: 'SQL over HTTP, topics, files and logins. Live queries go over the WebSocket at /v1/ws.',
+      description: 'The HTTP API for SQL, topics, files and authentication. Live queries use the WebSocket at /v1/ws.',
     },
     servers: [{ url: '/' }],
     security: [{ token: [] }],
     paths,
     components: {
-      securitySchemes: { token: { type: 'http', scheme: 'bearer', description: 'An access token of a login.' } },
+      securitySchemes: { token: { type: 'http', scheme: 'bearer', description: 'The access token from a login.' } },
       responses: failures(errors),
       schemas: { ...schemas, ClientMessage: schemaOf(m.fromClient.join(' | ')),
         ServerMessage: schemaOf(m.fromServer.join(' | ')) },

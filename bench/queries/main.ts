@@ -20,19 +20,19 @@ import { isOver, report, type Both, type Result, type WriterEffect } from './rep
 import { HttpTimer, WireTimer, manners, medians, type Manner, type Run } from './timing.js';
 
 const usage = `make bench NAME=queries ARGS='...'
-  --seed N          repeats a run; without it a new one
-  --statements N    how many (300)
-  --rows N          one schema, hot, whose largest table has N rows, in place of four with 1,000 to 1,000,000
-  --archived        with --rows: its rows are archived
-  --policies        all tables are SHARED, and read by a user whom policies show a part of the rows
-  --kinds PATTERN   only kinds whose names match, such as 'join|drizzle'
-  --only 2.17,3     only these statements and schemas of the seed, and their tables are printed
-  --sent MANNER     all statements as ${manners.join(', ')}
-  --rows-only       answers and rows looked at, no times
-  --quick           no writers, no growth, no Prisma
-  --worst N         how many statements are printed with their plans (20)
-  --json FILE       all figures and plans go there too
-  --check           ends with 1 when a target is missed, not only when answers differ`;
+  --seed N          repeat an earlier run (default: a random seed)
+  --statements N    number of statements (default 300)
+  --rows N          use one hot schema whose largest table has N rows, instead of four with 1,000 to 1,000,000
+  --archived        with --rows, archive the rows
+  --policies        make all tables SHARED, and read them as a user whose policies hide some rows
+  --kinds PATTERN   run only the kinds of statements whose names match, such as 'join|drizzle'
+  --only 2.17,3     run only these statements and schemas of the seed, and print their tables
+  --sent MODE       send all statements in one mode: ${manners.join(', ')}
+  --rows-only       compare results and the number of rows examined, without timing
+  --quick           skip concurrent writers, the growth test and Prisma
+  --worst N         number of statements to print with their plans (default 20)
+  --json FILE       also write all measurements and plans to this file
+  --check           exit with status 1 if a target is missed, not only if results differ`;
 const [text, flag] = [{ type: 'string' }, { type: 'boolean' }] as const;
 const { values: options } = parseArgs({
   options: {
@@ -70,7 +70,7 @@ function drawSettings(): Setting[] {
   return all.map(([rows, archived], i) => ({ number: i + 1, seed: r.int(2 ** 31), rows, archived, statements }));
 }
 
-console.log(`--seed ${seed}; load of the machine before: ${loadavg()[0].toFixed(1)}`);
+console.log(`--seed ${seed}; load average before the run: ${loadavg()[0].toFixed(1)}`);
 const peerPort = await freePort();
 const [server, peer] = await Promise.all([Server.start(), Postgres.start([
   'listen_addresses=127.0.0.1', `port=${peerPort}`, 'fsync=on', 'shared_buffers=1GB', 'work_mem=64MB',
@@ -161,7 +161,7 @@ class Database {
     }
     await prisma?.close();
     if (skipped > 0) {
-      console.log(`  ${skipped} drawn anew: PostgreSQL needs over a second, or answers with over ${MOST_ROWS} rows`);
+      console.log(`  ${skipped} replaced, because PostgreSQL takes over a second or returns over ${MOST_ROWS} rows`);
     }
     return results;
   }
@@ -172,7 +172,7 @@ class Database {
       return undefined;
     }
     const ours = await answer(this.pair.here, statement, manner === 'literals');
-    let found = theirs.error ? `PostgreSQL refuses it: ${theirs.error.M}` : difference(statement.sql, ours, theirs);
+    let found = theirs.error ? `PostgreSQL rejects it: ${theirs.error.M}` : difference(statement.sql, ours, theirs);
     if (manner === 'http' && !found) {
       const { error, results } = await client.sql(statement.sql, statement.values, this.namespace);
       if (error) {

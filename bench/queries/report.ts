@@ -76,8 +76,8 @@ export function report(results: Result[], writers: WriterEffect[], worst: number
   const none = (what: string, found: Result[]) => target(found.length === 0,
     `${what}: ${found.length} of ${results.length}  ${found.slice(0, 12).map((x) => x.name).join(' ')}`);
   console.log();
-  none('answers that differ', wrong);
-  none('more rows than 4 times PostgreSQL\'s and 1,000', results.filter(hasCliff));
+  none('results that differ', wrong);
+  none('examines more than 4 times PostgreSQL\'s rows plus 1,000', results.filter(hasCliff));
   if (timed.length > 0) {
     const mean = geometricMean(timed.map(ratio));
     none('more than 2 times PostgreSQL\'s time (archived 4; over HTTP 0.1 ms more)', results.filter(isOver));
@@ -86,7 +86,7 @@ export function report(results: Result[], writers: WriterEffect[], worst: number
   for (const { what, factors } of writers) {
     const [ours, theirs] = [0, 1].map((side) => geometricMean(factors.map((f) => f[side])));
     const [most, theirMost] = [0, 1].map((side) => Math.max(...factors.map((f) => f[side])));
-    target(ours < 1.25 || ours <= theirs, `a reader's median beside ${what}: ${figure(ours)} times, ` +
+    target(ours < 1.25 || ours <= theirs, `a reader's median with ${what}: ${figure(ours)} times, ` +
       `PostgreSQL's ${figure(theirs)}; the worst ${figure(most)} and ${figure(theirMost)}`);
   }
   const twice = timed.filter((x) => x.tenthMs);

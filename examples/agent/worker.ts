@@ -20,7 +20,7 @@ async function think(conversation: Pick<Message, 'role_id' | 'content'>[]): Prom
   return `You wrote "${question}", ${question.split(/\s+/).length} word(s). I am a stand-in: a model would answer.`;
 }
 
-console.log(`answering on ${url}, Ctrl+C ends it`);
+console.log(`connecting to ${url}; press Ctrl+C to stop`);
 await runConsumer<Message>({
   client,
   name: 'agent',

@@ -41,7 +41,7 @@ async function work(messages: Message[], say: (text: string) => void): Promise<v
       messages.push({ role: 'tool', tool_call_id: id, content: await call().catch(String) });
     }
   }
-  throw new Error(`I was not done after ${MOST_STEPS} steps.`);
+  throw new Error(`I could not finish within ${MOST_STEPS} steps.`);
 }
 
 async function chat(name: string, args: object) {

@@ -20,10 +20,10 @@ export async function think(messages: Message[], tools: Tool[], say: (text: stri
         ({ type: 'function', function: { name, description, parameters } })),
     }),
   }).catch((error) => {
-    throw new Error(`No model answers at MODEL_URL, ${MODEL_URL}: ${error.cause?.code ?? error.message}`);
+    throw new Error(`cannot reach the model at MODEL_URL, ${MODEL_URL}: ${error.cause?.code ?? error.message}`);
   });
   if (!response.ok) {
-    throw new Error(`The model answered ${response.status}: ${await response.text()}`);
+    throw new Error(`the model returned status ${response.status}: ${await response.text()}`);
   }
 
   const message: Message = { role: 'assistant', content: '' };

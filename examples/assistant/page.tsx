@@ -43,7 +43,7 @@ function Review({ notes }: { notes: unknown }) {
     <button onClick={() => agents.keep(waiting)}>Keep</button>
     <button onClick={undo}>Undo</button>
   </div> : skipped > 0 && <div role="status">
-    <span>Undone, but for {count(skipped, 'note')} that you have edited since</span>
+    <span>Undone, except for {count(skipped, 'note')} that you have edited since</span>
     <button onClick={() => setSkipped(0)}>OK</button>
   </div>;
 }

@@ -58,7 +58,7 @@ function Talk({ room: { id: room, name, owner }, me, people }: { room: Room; me:
       client.insert('team.typing', { room }).catch(() => undefined); // typing indicators are optional
     }
   }
-  const invite = (who?: Person) => (who ? members.insert({ room, user_id: who.id }) : alert('Nobody has that name'));
+  const invite = (who?: Person) => (who ? members.insert({ room, user_id: who.id }) : alert('Unknown user name'));
   const send = (photo: File) =>
     client.queryWithFiles(`INSERT INTO team.messages (room, photo) VALUES ($1, FILE('photo'))`, { photo }, [room]);
 

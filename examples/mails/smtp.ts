@@ -26,14 +26,14 @@ const format = ({ from, to, subject, text }: Letter) => [
 export async function send({ protocol, hostname: host, port, username, password }: URL, letter: Letter): Promise<void> {
   const isSecure = protocol === 'smtps:';
   if (username && !isSecure) {
-    throw new Error('A password is not sent without TLS: use smtps://');
+    throw new Error('cannot send a password without TLS; use smtps://');
   }
   if (/[\s<>]/.test(letter.to)) {
-    throw new Undeliverable('The recipient is no address');
+    throw new Undeliverable('the recipient is not a valid address');
   }
   const socket = isSecure ? connectSecurely({ host, servername: host, port: Number(port || 465) })
     : connect({ host, port: Number(port || 25) });
-  socket.setTimeout(20_000, () => socket.destroy(new Error(`${host} does not answer`)));
+  socket.setTimeout(20_000, () => socket.destroy(new Error(`${host} is not responding`)));
   const lines = createInterface({ input: socket, crlfDelay: Infinity })[Symbol.asyncIterator]();
 
   /**

@@ -26,7 +26,7 @@ interface Mail {
 
 // Customize the texts here. Tokens are in the URL fragment, which browsers do not send, so they stay out of server
 // logs.
-const ignore = 'If that was not you, ignore this mail.';
+const ignore = 'If this was not you, you can ignore this email.';
 const letters = {
   confirm: (token: string) => ({
     subject: 'Confirm your address',
@@ -37,13 +37,13 @@ const letters = {
     text: `You have asked for a new password at ${app}. To choose one, open\n\n${app}#reset=${token}\n\n${ignore}\n`,
   }),
   exists: (token: string) => ({
-    subject: 'You have an account already',
+    subject: 'You already have an account',
     text: `You have tried to sign up at ${app}, and have an account there. Log in, or choose a new password at\n\n` +
       `${app}#reset=${token}\n\n${ignore}\n`,
   }),
 };
 
-console.log(`sending the mails of ${url} by ${smtp.host}, Ctrl+C ends it`);
+console.log(`sending the emails of ${url} through ${smtp.host}; press Ctrl+C to stop`);
 await runConsumer<Mail>({
   client,
   name: 'mailer',
@@ -59,7 +59,7 @@ await runConsumer<Mail>({
       if (!(error instanceof Undeliverable)) {
         throw error; // the worker retries the message
       }
-      console.error(`a mail is not sent: ${error.message}`);
+      console.error(`could not send an email: ${error.message}`);
     });
   },
 });

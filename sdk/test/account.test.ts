@@ -146,7 +146,7 @@ test('a write of one user is not retried with the credentials of the next user',
 
 test('a client with credentials rejects login() with an account', async (t) => {
   const client = connect(t, { auth: Auth.basic('ann', password) });
-  await assert.rejects(client.login(ben), /made without `auth`/);
+  await assert.rejects(client.login(ben), /requires a client without `auth`/);
   assert.equal((await client.login()).user.id, 'ann');
 });
 
@@ -200,7 +200,7 @@ test('all tabs share one user, and logout removes the data of that user from the
   await one.unroute('**/v1/api/sql');
   const later = await one.context().newPage();
   await later.goto(site.url);
-  await later.evaluate(() => client.insert('notes', { body: 'of nobody' }).catch(() => undefined));
+  await later.evaluate(() => client.insert('notes', { body: 'of no user' }).catch(() => undefined));
   assert.deepEqual([await later.textContent('body'), await later.evaluate(() => queue.pending)], ['', 0]);
   await later.close();
   await one.evaluate((account) => client.login(account), ben);

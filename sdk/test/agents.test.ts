@@ -121,7 +121,7 @@ test('watchPending sends one request at a time, and never shows changes of the p
   const stop = watch.subscribe((snapshot) => told.push(snapshot));
   const of = (tokenName: string) =>
     [{ tokenId: '1', tokenName, changes: 1, rows: 1, lastAt: new Date(0), until: '' }];
-  const next = (n: number) => eventually(() => asked[n] ?? assert.fail('it has not asked'));
+  const next = (n: number) => eventually(() => asked[n] ?? assert.fail('the request was not sent'));
 
   watch.refresh();
   watch.refresh();
@@ -132,7 +132,7 @@ test('watchPending sends one request at a time, and never shows changes of the p
   await next(2);
   tokens.session++;
   asked[2]!.done(of('late'));
-  (await next(3)).fail(new Error('nobody is logged in'));
+  (await next(3)).fail(new Error('not logged in'));
   await eventually(() => assert.equal(told.length, 2));
   stop();
   assert.deepEqual(told.map(({ status, pending: all }) => [status, all]), [['ready', of('a')], ['error', []]]);

@@ -140,11 +140,11 @@ test('an undo skips a note that its owner has edited since', async () => {
 
   await phone.getByRole('button', { name: 'Undo' }).click();
   await bothShow('h3', 'Dentist', ...untidy.filter((title) => title !== 'dentist'));
-  await phone.getByText('Undone, but for 1 note that you have edited since').waitFor();
+  await phone.getByText('Undone, except for 1 note that you have edited since').waitFor();
 });
 
 test('the chat shows an error when the model is unreachable', async () => {
   model.close().closeAllConnections();
   await ask();
-  await phone.getByText('No model answers at MODEL_URL').waitFor();
+  await phone.getByText('cannot reach the model at MODEL_URL').waitFor();
 });

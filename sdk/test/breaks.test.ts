@@ -41,10 +41,10 @@ class Witness {
   see(rows: readonly Row[]): void {
     const key = this.name === 'counted' ? 'room' : 'id';
     const now = new Map(rows.map((row) => [String(row[key]), Number(row.n)]));
-    assert.equal(now.size, rows.length, `${this.name}: a row is there twice`);
+    assert.equal(now.size, rows.length, `${this.name}: duplicate row`);
     if (this.name === 'all' || this.name === 'some') {
       now.forEach((n, id) => {
-        assert.ok(!this.gone.has(id), `${this.name}: ${id} went and came again`);
+        assert.ok(!this.gone.has(id), `${this.name}: deleted row ${id} reappeared`);
         assert.ok(n >= (this.versions.get(id) ?? 0), `${this.name}: ${id} has an older version than before`);
       });
       this.versions.forEach((_, id) => now.has(id) || this.gone.add(id));
@@ -118,7 +118,7 @@ test(`live queries have every row exactly once after ${breaks} network faults`, 
     const hit = chaos.trouble(kind);
     done += Math.sign(hit);
     if (wasUp && hit > 0) {
-      await eventually(() => assert.ok(losses > before, `the client notices ${kind}`), 20_000);
+      await eventually(() => assert.ok(losses > before, `the client did not detect ${kind}`), 20_000);
     }
     if (hit > 0 && done % 20 === 0) {
       await eventually(() => Promise.all(witnesses.map((w) => w.equalsFresh())), 20_000);

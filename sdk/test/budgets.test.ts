@@ -68,7 +68,7 @@ test('every entry point is within its budget', async () => {
     const [size, most] = [await measure(what, from), budgets[what] ?? 0];
     console.log(`${String(size).padStart(6)} of ${String(most).padStart(6)} bytes  ${what}`);
     if (size > most) {
-      over.push(`${what}: ${size} bytes, may have ${most}`);
+      over.push(`${what}: ${size} bytes, but the budget is ${most}`);
     }
   }
   assert.deepEqual(over, []);

@@ -183,7 +183,7 @@ test('a slow events() loop receives every change, and its buffer stays bounded',
       break;
     }
   }
-  assert.ok(most <= 1000, `${most} waited`);
+  assert.ok(most <= 1000, `${most} events were buffered`);
 });
 
 test('disconnect() ends all subscriptions, and the next call reconnects', async () => {

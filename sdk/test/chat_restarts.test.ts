@@ -31,7 +31,7 @@ function createPerson(url: string, name: string, random: Random) {
         await client.query(sql, params, { idempotencyKey });
         return;
       } catch (error) {
-        assert.ok((error as KalamError).retryable, `${name} is told for good: ${error}`);
+        assert.ok((error as KalamError).retryable, `${name} received a permanent error: ${error}`);
         await sleep(20); // the user's delay before retrying
       }
     }
@@ -90,7 +90,7 @@ test('the chat loses and duplicates no messages across server restarts', { timeo
     isOver = true;
     await chats;
     await ben.write();
-    assert.ok(example.isRunning(), 'the assistant is there');
+    assert.ok(example.isRunning(), 'the assistant has exited');
 
     const sent = people.flatMap((person) => person.sent);
     const answers = sent.filter((body) => body.startsWith('@'))
@@ -103,7 +103,7 @@ test('the chat loses and duplicates no messages across server restarts', { timeo
       await eventually(() => {
         assert.deepEqual(watches.all.getSnapshot().rows.map(({ id }) => id), all, name);
         assert.deepEqual(watches.last.getSnapshot().rows.map(({ id }) => id), all.slice(-5), name);
-        assert.deepEqual(watches.typing.getSnapshot().rows, [], `${name}: nobody types any more`);
+        assert.deepEqual(watches.typing.getSnapshot().rows, [], `${name}: typing indicators have not expired`);
       }, 20_000);
       assert.deepEqual(errors, [], name);
     }

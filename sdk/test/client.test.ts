@@ -108,7 +108,7 @@ test('sql returns plain rows with BIGINT as a string or bigint, and insert() acc
   const { results } = await client.query('SELECT id FROM sdk.things; DELETE FROM sdk.things WHERE id = 7');
   assert.deepEqual(results[0]!.named_rows!.length, 2);
   assert.equal(results[1]!.named_rows, undefined);
-  await assert.rejects(client.insert('sdk.things; DROP TABLE sdk.things', { id: 1 }), /Not the name of a table/);
+  await assert.rejects(client.insert('sdk.things; DROP TABLE sdk.things', { id: 1 }), /invalid table name/);
 });
 
 test('onCheckpoint is called only after all earlier rows have been delivered', async () => {
@@ -143,7 +143,7 @@ test('an abort signal ends a subscription, even before it has started', async ()
   const long = new AbortController();
   const stop = await client.live(sql, () => undefined, { signal: long.signal });
   await stop();
-  assert.equal(getEventListeners(long.signal, 'abort').length, 0, 'a signal that lives on holds nothing');
+  assert.equal(getEventListeners(long.signal, 'abort').length, 0, 'the abort listener was not removed');
 });
 
 test('the small client delivers plain objects initially and after every change', async () => {

@@ -59,10 +59,10 @@ async function listeners(scene: Scene, signal: AbortSignal): Promise<Witness> {
         programs.forEach((program) => program.send('?'));
         const heard = await answers();
         complaints = heard.flatMap((one) => one.complaints);
-        assert.ok(complaints.length > 0 || heard.every(({ least }) => least === news), 'not current');
+        assert.ok(complaints.length > 0 || heard.every(({ least }) => least === news), 'rows are missing');
       }, 60_000);
       assert.deepEqual(complaints, []);
-      return `${3 * CONNECTIONS} connections have heard ${news} news`;
+      return `${3 * CONNECTIONS} connections received ${news} rows`;
     },
   };
 }
@@ -131,7 +131,7 @@ async function tabs(scene: Scene, browser: Browser, site: Site): Promise<Witness
     async testify() {
       for (const page of pages) {
         await page.waitForFunction((n) => document.title === String(n), written);
-        assert.deepEqual(await page.evaluate('complaints'), []);
+        assert.deepEqual(await page.evaluate('errors'), []);
       }
       assert.equal(await count(scene, 'app.notes'), written);
       return `${written} notes from two tabs`;
@@ -146,15 +146,15 @@ const PAGE = `
   const [token, ...url] = location.hash.slice(1).split(',') as string[];
   const client = createClient({ url, auth: Auth.jwt(token), queue: createQueue(), share: tabs, logLevel: 5 });
   const notes = client.watch('app.notes');
-  const complaints: string[] = [];
+  const errors: string[] = [];
   notes.subscribe(({ rows, status }) => {
     if (status === 'live') {
       document.title = String(rows.length);
     } else if (document.title) {
-      complaints.push(status);
+      errors.push(status);
     }
   });
-  Object.assign(window, { complaints, write: (n: number) => notes.insert({ n }).then(() => undefined) });`;
+  Object.assign(window, { errors, write: (n: number) => notes.insert({ n }).then(() => undefined) });`;
 
 test('no error reaches an application while all servers are restarted', { timeout: 900_000 }, async () => {
   const nodes = await startCluster({ config: { 'rate_limit.max_subscriptions_per_user': 0 } });

@@ -50,7 +50,7 @@ async function workUntil(enough: () => unknown, options: Options): Promise<void>
     client, name: 'test', groupId: 'g', start: 'earliest', stopSignal: stop.signal, ...options,
   });
   try {
-    await Promise.race([eventually(enough, 20_000), running.then(() => assert.fail('it ended by itself'))]);
+    await Promise.race([eventually(enough, 20_000), running.then(() => assert.fail('the consumer exited early'))]);
   } finally {
     stop.abort();
   }
@@ -65,7 +65,7 @@ test('consumeBatch() decodes and leases messages, and ack() acknowledges them', 
   assert.equal(has_more, false);
   assert.deepEqual(messages.map((m) => [m.offset, m.key, m.op, m.user, m.payload.room, m.value.id]),
     [[0, '1', 'Insert', 'ann', 'a', '1'], [1, '2', 'Insert', 'ann', 'b', '2']]);
-  assert.deepEqual((await client.consumeBatch(request)).messages, [], 'they are held');
+  assert.deepEqual((await client.consumeBatch(request)).messages, [], 'the messages are leased');
   const last = messages.at(-1)!;
   assert.deepEqual(await client.ack(last.topic, last.group_id, last.partition_id, last.offset),
     { success: true, acknowledged_offset: 1 });
@@ -102,7 +102,7 @@ test('consumer().run() acknowledges automatically, and stop() aborts a long poll
   const begun = Date.now();
   consumer.stop();
   await running;
-  assert.ok(Date.now() - begun < 5000, 'long before the poll ends');
+  assert.ok(Date.now() - begun < 5000, 'stop() waited for the poll to time out');
   assert.deepEqual(seen, [['no JSON', 'k']]);
 });
 
@@ -165,7 +165,7 @@ test('a poison message does not block other messages, and moves to the dead-lett
     onError: ({ error }) => errors.push(`${error}`),
   });
   assert.deepEqual(done, ['21', '22']);
-  assert.deepEqual(errors, ['Error: attempt 2', 'Error: attempt 2'], 'once a delivery');
+  assert.deepEqual(errors, ['Error: attempt 2', 'Error: attempt 2'], 'one error per delivery');
   assert.equal(JSON.parse((await dead())[0]!.payload as string).payload.id, '20');
 });
 
@@ -268,7 +268,7 @@ test('once() does not acknowledge the message if a statement fails', async () =>
     }),
     onError: ({ error }) => errors.push((error as Error).message),
   });
-  assert.match(errors[0]!, /^Statement 2 failed: .*work\.nothing/, 'of the two that it was given');
+  assert.match(errors[0]!, /^Statement 2 failed: .*work\.nothing/, 'the number excludes the ACK statement');
   assert.deepEqual(await doneBy('worker'), []);
   assert.equal(await root.value("SELECT lag FROM system.topic_groups WHERE topic_id = 'work.all'"), '1');
 });

@@ -120,7 +120,7 @@ await typed.update('shop.people', 'a', { name: 'Eve' });
 await typed.update('shop.people', 'a', { nmae: 'Eve' }); // wrong
 await typed.delete('shop.poeple', 'a'); // wrong
 
-// Any SQL still goes, whatever makes its text.
+// A typed client still accepts any SQL, including computed strings.
 const text: string = ['SELECT id', 'FROM shop.orders'].join(' ');
 const ids = typed.watch<{ id: string }>(text);
 const own: string = ids.getSnapshot().rows[0].id;
@@ -138,7 +138,7 @@ test('the generated interfaces and query types compile and reject misuse', async
   assert.match(text, /\/\*\* What people order \*\/\nexport interface ShopOrders {\n {2}id: string;/);
   assert.match(text, /\/\*\* Its name \* \/ and size \*\/\n {2}item: string;/);
   assert.doesNotMatch(text.slice(0, text.indexOf('interface Queries')), /_seq|_deleted|information_schema/);
-  assert.equal(types('--queries', 'src/*.ts'), text, 'the same again');
+  assert.equal(types('--queries', 'src/*.ts'), text, 'the output is deterministic');
   compile({ 'app.ts': program, 'kalam.ts': text });
   assert.deepEqual(await server.root().objects('SELECT id FROM shop.people_new'), [], 'no query was run');
 });
@@ -190,8 +190,8 @@ test('invalid queries and options are reported with an exit status and a message
     fail('types', '--queries', 'src/wrong.ts'), /^1 .*src\/wrong\.ts:2: .*column "nonsense" does not exist/s);
   assert.match(fail('types', '--format', 'java'), /^2 .*ts, drizzle or json-schema/);
   assert.match(fail('types', '--bigint', 'int'), /^2 .*string, bigint or number/);
-  assert.match(fail('types', '--watch'), /^2 .*--watch needs --output/);
-  assert.match(fail('--namespace', 'shop'), /^2 .*are for kalam types/);
-  assert.match(fail('types', '--namespace', 'nope'), /^1 .*There are no tables in namespace nope/);
+  assert.match(fail('types', '--watch'), /^2 .*--watch requires --output/);
+  assert.match(fail('--namespace', 'shop'), /^2 .*are options of kalam types/);
+  assert.match(fail('types', '--namespace', 'nope'), /^1 .*namespace "nope" has no tables/);
   assert.match(fail('types', '-o', 'no/such/folder.ts'), /^1 .*No such file/s);
 });

@@ -213,8 +213,8 @@ test('kalamdb-orm generates table definitions that Drizzle can use', async () =>
   const { stdout } = await run('--out=-', '--bigint-mode=bigint', '--no-type-aliases');
   assert.match(stdout, /shop_users = kTable\.shared\('shop\.users', \{\n  id: bigint\('id', \{ mode: 'bigint' \}\)/);
   assert.doesNotMatch(stdout, /inferSelect|system_/);
-  await assert.rejects(run('--bigint-mode=unsafe'), /Unsupported --bigint-mode: 'unsafe'/);
-  await assert.rejects(run('--password='), /A password is needed/);
+  await assert.rejects(run('--bigint-mode=unsafe'), /unsupported --bigint-mode "unsafe"/);
+  await assert.rejects(run('--password='), /--password or KALAMDB_PASSWORD is required/);
   const [row] = await db.insert(gen_all_types).values({ b: 1 }).returning();
   assert.deepEqual([row!.b, row!['odd name'], row!.ok, row!._deleted], [1, "it's `${x}`", true, false]);
 });

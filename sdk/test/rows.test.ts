@@ -10,11 +10,11 @@ import { type Random, scaled, seeded } from '../../tests/it/lib/random.js';
 import { ack, batch, column, insert, remove, update } from './lib/events.js';
 
 /** The kinds of row identity. With `duplicates`, rows are identified by their values, and some rows are identical. */
-const identities = ['pk', 'pair', '_seq', 'values', 'twins'] as const;
+const identities = ['pk', 'pair', '_seq', 'values', 'duplicates'] as const;
 type Identity = (typeof identities)[number];
 
 const keysOf: Record<Identity, string[]> =
-  { pk: ['id'], pair: ['id', 'part'], _seq: ['_seq'], values: ['id', 'part', 'n'], twins: ['id', 'part', 'n'] };
+  { pk: ['id'], pair: ['id', 'part'], _seq: ['_seq'], values: ['id', 'part', 'n'], duplicates: ['id', 'part', 'n'] };
 
 class Model {
   private readonly whole: boolean;
@@ -31,7 +31,7 @@ class Model {
   private last = this.rows.list();
 
   constructor(readonly random: Random, readonly identity: Identity, readonly order?: OrderKey[]) {
-    this.whole = identity === 'values' || identity === 'twins';
+    this.whole = identity === 'values' || identity === 'duplicates';
     const keys = identity.startsWith('p') ? keysOf[identity] : [];
     const flags = (name: string) => (keys.includes(name) ? ['pk' as const] : []);
     this.schema =
@@ -61,7 +61,7 @@ class Model {
     const row = { id: r.int(30), part: r.pick(['a', 'b']), n: r.pick(['-12', '-3', '0', '4', '11']), _seq };
     if (old === undefined) {
       const same = (other: Row) => other.id === row.id && (this.identity === 'pk' || other.part === row.part);
-      if (this.identity === 'twins' || !table.some(same)) {
+      if (this.identity === 'duplicates' || !table.some(same)) {
         table.push(row);
         places.push(row);
         this.tell(insert(this.sent(row)));
@@ -126,14 +126,14 @@ class Model {
     const list = this.rows.list();
     const text = (rows: readonly Row[]) => rows.map((row) => JSON.stringify(row));
     const expected = this.places.map((row) => this.sent(row));
-    if (this.identity === 'twins') {
+    if (this.identity === 'duplicates') {
       assert.deepEqual(text(list).sort(), text(expected).sort());
     } else {
       // sort() is stable, so equal rows keep their order.
       assert.deepEqual(text(list), text(this.order ? expected.sort(compareRows(this.order, this.schema)) : expected));
       const before = new Map(this.last.map((row) => [JSON.stringify(row), row]));
       for (const row of list) {
-        assert.equal(before.get(JSON.stringify(row)) ?? row, row, 'an unchanged row is another object');
+        assert.equal(before.get(JSON.stringify(row)) ?? row, row, 'an unchanged row must keep its object identity');
       }
     }
     assert.equal(this.rows.list(), list);

@@ -118,7 +118,7 @@ async function withLostAnswer<T>(of: RegExp, work: () => Promise<T>): Promise<T>
     return response;
   };
   const result = await work();
-  assert.equal(globalThis.fetch, fetch, 'an answer was lost');
+  assert.equal(globalThis.fetch, fetch, 'no response was dropped');
   return result;
 }
 
@@ -132,7 +132,7 @@ test('writes and transactions are applied once when their responses are lost', a
   await withLostAnswer(/COMMIT/, () => client.transaction((tx) => tx.query(add)));
   assert.deepEqual(await client.sql`SELECT n FROM sdk.t WHERE id = -3`, [{ n: 4 }]);
   const [{ text }] = await client.sql`UPDATE sdk.t SET n = 9 WHERE id = -3 RETURNING repeat('x', 100000) AS text`;
-  assert.equal(String(text).length, 100_000, 'also with an answer that cannot be kept');
+  assert.equal(String(text).length, 100_000, 'a response that is too large to store is still returned');
   await client.query('INSERT INTO sdk.t SELECT -4, count(*) FROM system.users'); // non-transactional, so it has no key
 });
 

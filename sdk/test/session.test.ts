@@ -51,7 +51,7 @@ test('a token is renewed on the open connection before it expires', async () => 
   const { client, seen, ids } = await follow(() => Auth.jwt(token('ann', 4)));
   const begin = Date.now();
   await eventually(() => assert.ok(Date.now() - begin > 4000), 6000); // outlast the first token
-  await eventually(() => assert.ok(seen.asked >= 3, `asked ${seen.asked} times`));
+  await eventually(() => assert.ok(seen.calls >= 3, `the provider was called ${seen.calls} times`));
   await client.query('INSERT INTO s.t VALUES (1)');
   await eventually(() => assert.equal(ids(), '1'));
   assert.equal(seen.disconnected, 0);

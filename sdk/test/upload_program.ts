@@ -28,7 +28,7 @@ export async function run({ url, token }: Surroundings): Promise<void> {
   check(!inPage || (percents.at(-1) === 100 && percents.every((p, i) => i === 0 || p >= percents[i - 1]!)),
     `progress: ${percents}`);
 
-  check((await codeOf(client.queryWithFiles(insert, { other: scan }, [2]))) === 'MISSING_FILE', 'no such part');
+  check((await codeOf(client.queryWithFiles(insert, { other: scan }, [2]))) === 'MISSING_FILE', 'missing file part');
   // The server responds before it has received the whole request body.
   const large = new Blob(Array.from({ length: 20 }, () => scan));
   const refused = await codeOf(client.queryWithFiles(insert, { scan: large }, [2], () => undefined));
@@ -44,7 +44,7 @@ export async function run({ url, token }: Surroundings): Promise<void> {
   }
   check((await sending) === 'ABORTED', `aborted: ${await sending}`);
   const early = await codeOf(client.queryWithFiles(insert, { scan }, [4], () => undefined, { signal: end.signal }));
-  check(early === 'ABORTED', `aborted before: ${early}`);
-  check((await count()) === 1, 'nothing else was written');
+  check(early === 'ABORTED', `aborted before the call: ${early}`);
+  check((await count()) === 1, 'a failed upload inserted a row');
   await client.disconnect();
 }

@@ -97,7 +97,7 @@ test('SeqId decodes the parts of a _seq without losing precision', () => {
   assert.equal(cell(text).asSeqId()?.toBigInt(), 393669578049196033n);
   assert.equal(cell('a').asSeqId(), null);
   for (const bad of ['a', '', NaN, 1.5]) {
-    assert.throws(() => SeqId.from(bad), /Not a _seq/);
+    assert.throws(() => SeqId.from(bad), /not a _seq/);
   }
 });
 

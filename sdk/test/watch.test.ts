@@ -36,14 +36,14 @@ class Viewer {
     this.snapshots++;
     for (const field of ['uid', '$key', 'id'] as const) {
       const values = rows.map((row) => row[field]).filter((value) => value !== null);
-      assert.equal(new Set(values).size, values.length, `twice: ${field} of ${JSON.stringify(rows)}`);
+      assert.equal(new Set(values).size, values.length, `duplicate ${field} in ${JSON.stringify(rows)}`);
     }
     for (const [uid, was] of this.mine) {
       const row = rows.find((other) => other.uid === uid);
       assert.ok(row, `${uid} has vanished`);
       assert.equal(row.$key, (was.key ??= row.$key), 'the key has changed');
       const isBack = (row.n < was.n && !was.isTakenBack) || (row.m ?? 0) < was.m;
-      assert.ok(!isBack, `${uid} went back from ${JSON.stringify(was)}`);
+      assert.ok(!isBack, `${uid} reverted from ${JSON.stringify(was)}`);
       Object.assign(was, { n: row.n, m: row.m ?? 0 });
     }
   }
@@ -113,7 +113,7 @@ async function play(random: Random, { hasKey = true, refusals, breaks, order }: 
     } else if (what === 9) {
       viewer.mine.delete(row.uid);
       watch.remove(row).catch(failed);
-      assert.ok(!watch.getSnapshot().rows.some((other) => other.uid === row.uid), 'is removed at once');
+      assert.ok(!watch.getSnapshot().rows.some((other) => other.uid === row.uid), 'the row is still visible');
     }
   }
   await table.settle();
@@ -184,7 +184,7 @@ test('equal watches share one subscription, which stays open briefly after the l
   const one = watch('SELECT * FROM t WHERE n = $1', [1]);
   assert.equal(watch('SELECT * FROM t WHERE n = $1', [1]), one);
   assert.notEqual(watch('SELECT * FROM t WHERE n = $1', [2]), one);
-  assert.equal(table.opened, 0, 'nothing is asked without a listener');
+  assert.equal(table.opened, 0, 'a watch without a listener must not subscribe');
   const statuses: string[] = [];
   const stop = one.subscribe(({ status }) => statuses.push(status));
   one.subscribe(() => undefined)();
@@ -195,12 +195,12 @@ test('equal watches share one subscription, which stays open briefly after the l
   t.mock.timers.tick(4999);
   const again = one.subscribe(() => undefined);
   t.mock.timers.tick(60_000);
-  assert.deepEqual([table.open, table.opened], [1, 1], 'strict mode and a change of pages end nothing');
+  assert.deepEqual([table.open, table.opened], [1, 1], 'a quick remount must reuse the subscription');
   again();
   t.mock.timers.tick(5000);
   assert.equal(table.open, 0);
 
-  table.commit('INSERT', { body: 'while nobody looked' }, {});
+  table.commit('INSERT', { body: 'while unwatched' }, {});
   one.subscribe(({ status }) => statuses.push(status));
   await table.settle();
   assert.deepEqual(statuses.slice(2), ['reconnecting', 'live']);
@@ -225,7 +225,7 @@ test('an error keeps the rows, and refetch() subscribes again', async () => {
   const statuses: string[] = [];
   watch.subscribe(({ status, rows }) => statuses.push(`${status} ${rows.length}`));
   await table.settle();
-  const error = new KalamError('UNAUTHORIZED', 'Not any more');
+  const error = new KalamError('UNAUTHORIZED', 'access was revoked');
   table.tell({ type: 'error', error });
   await table.settle();
   assert.deepEqual(watch.getSnapshot(), { status: 'error', error, rows: watch.getSnapshot().rows });
@@ -256,7 +256,7 @@ test('after a disconnect, neither new nor existing watches show rows of the prev
     }
   }
   table.tokens.session++;
-  table.tell({ type: 'error', error: new KalamError('DISCONNECTED', 'The client was disconnected') });
+  table.tell({ type: 'error', error: new KalamError('DISCONNECTED', 'the client was disconnected') });
   await table.settle();
   assert.deepEqual([seen.getSnapshot().rows, watch('t', { where: { n: null } }).getSnapshot().rows], [[], []]);
   const shown: string[] = [];
@@ -317,9 +317,9 @@ test('writes work before the first rows have arrived, and without a listener', a
 
 test('a watch rejects ambiguous write targets and invalid table names, filters and orders', async () => {
   const { watch } = createWatches(new Table());
-  await assert.rejects(watch('SELECT a.id FROM a JOIN b USING (id)').insert({}), /Which table/);
-  await assert.rejects(watch('t').update({} as never, { n: 1 }), /takes a row/);
+  await assert.rejects(watch('SELECT a.id FROM a JOIN b USING (id)').insert({}), /need the `table` option/);
+  await assert.rejects(watch('t').update({} as never, { n: 1 }), /requires a watched row/);
   assert.throws(() => watch('t', { where: { room: undefined } }), /where.room is undefined/);
-  assert.throws(() => watch('t', { orderBy: 'random()' }), /takes columns/);
-  assert.throws(() => watch('t;DROP'), /name of a table/);
+  assert.throws(() => watch('t', { orderBy: 'random()' }), /must list columns/);
+  assert.throws(() => watch('t;DROP'), /invalid table name/);
 });

@@ -89,7 +89,7 @@ test('a JSON value is written back as it was read', async () => {
   const values = ['1.10', 'true', 'null', 'hello "you"\n', '{"a":1}', '', 1.5, 0, false, { a: ['1', { b: null }] }, []];
   for (const [id, v] of values.entries()) {
     const inserting = watch.insert({ id, v });
-    assert.deepEqual(watch.getSnapshot().rows[id]!.v, v, 'while it is being written');
+    assert.deepEqual(watch.getSnapshot().rows[id]!.v, v, 'the optimistic row has the same value');
     assert.deepEqual((await inserting).v, v);
     assert.deepEqual((await watch.update(id, { v: watch.getSnapshot().rows[id]!.v }))!.v, v);
   }

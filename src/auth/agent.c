@@ -81,7 +81,7 @@ void kl_agent_token_remove(struct kl_batch *b, const struct kl_agent_token *t) {
 bool kl_agent_is_record_key(struct kl_slice key) { return key.len >= 2 && key.ptr[1] == BY_USER; }
 
 static enum kl_rc fail_damaged(struct kl_err *err) {
-    return kl_fail(err, KL_E_CORRUPT, "The record of an agent's token is damaged");
+    return kl_fail(err, KL_E_CORRUPT, "the record of an agent token is corrupt");
 }
 
 enum kl_rc kl_agent_token_decode(
@@ -174,7 +174,7 @@ void kl_agent_token_issue(struct kl_agent_token *t, char ret_secret[KL_AGENT_SEC
 
 static enum kl_rc fail_invalid(struct kl_err *err) {
     return kl_fail(err, KL_E_INVALID_CREDENTIALS,
-        "Invalid credentials: there is no such token, or it was dropped, or its user's password or role was changed");
+        "Invalid credentials: the token does not exist or was dropped, or its user's password or role has changed");
 }
 
 static bool is_current(const struct kl_agent_token *t, const struct kl_user *u) {
@@ -188,7 +188,8 @@ static enum kl_rc check_token(struct kl_store *s, const struct kl_agent_token *t
         return fail_invalid(err);
     }
     if (rc == KL_OK && kl_agent_has_ended(&t->agent, kl_clock_wall_us())) {
-        return kl_fail(err, KL_E_TOKEN_EXPIRED, "Token '%s' has expired: its user can make a new one", t->agent.name);
+        return kl_fail(
+            err, KL_E_TOKEN_EXPIRED, "token \"%s\" has expired; its user can create a new one", t->agent.name);
     }
     return rc;
 }

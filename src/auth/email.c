@@ -44,7 +44,8 @@ enum kl_rc kl_email_check(struct kl_slice email, struct kl_err *err) {
     if (at == NULL || email.len > KL_EMAIL_MAX || local.len > LOCAL_PART_MAX ||
         !is_dotted(local, "!#$%&'*+-/=?^_`{|}~") || !is_dotted(kl_slice_from(email, local.len + 1), "-")) {
         return kl_fail(err, KL_E_INVALID_INPUT,
-            "An e-mail address looks like name@example.org: in ASCII, without spaces, of at most %d bytes",
+            "invalid email address: expected the form name@example.org, in ASCII, without spaces, and at most %d bytes "
+            "long",
             KL_EMAIL_MAX);
     }
     return KL_OK;
@@ -108,7 +109,7 @@ enum kl_rc kl_user_by_email(struct kl_store *s, struct kl_batch *b, struct kl_sl
     }
     kl_buf_deinit(&id);
     if (rc == KL_E_NOT_FOUND || (rc == KL_OK && !kl_slice_ieq(login_email(&u), email))) {
-        return kl_fail(err, KL_E_NOT_FOUND, "No account has this e-mail address");
+        return kl_fail(err, KL_E_NOT_FOUND, "no account has this email address");
     }
     KL_TRY(rc);
     *ret = u;
@@ -138,7 +139,7 @@ enum kl_rc kl_user_change(struct kl_batch *b, const struct kl_user *u, enum kl_e
     KL_TRY(find_holder(b, was, arena, &old_holder, err));
     KL_TRY(find_holder(b, is, arena, &holder, err));
     if (holder.len > 0 && !stays && conflict == KL_EMAIL_REFUSE) {
-        return kl_fail(err, KL_E_EXISTS, "Another account has this e-mail address already");
+        return kl_fail(err, KL_E_EXISTS, "another account already has this email address");
     }
     if (!stays && kl_slice_eq(old_holder, u->id)) {
         kl_batch_del(b, KL_CF_META, index_key(was, &key));

@@ -18,7 +18,7 @@
 #define KEEP_USED_S 3600 /* after this time, the leader's sweep has stored the time of use */
 #define AT_ONCE 1000     /* maximum changes per batch, so that the sweep does not hold up the writer thread */
 
-_Static_assert(KL_AGENT_ID_BYTES == SESSION_BYTES, "in_use has the ids of tokens of agents beside those of sessions");
+_Static_assert(KL_AGENT_ID_BYTES == SESSION_BYTES, "agent token ids and session ids are both keys of in_use");
 
 struct key {
     char data[1 + KL_USER_ID_MAX + 1 + SESSION_BYTES];
@@ -69,7 +69,7 @@ static enum kl_rc decode(struct kl_slice key, struct kl_slice rec, struct kl_log
     ret->address = kl_read_lstr(&r);
     ret->agent = kl_read_lstr(&r);
     if (r.failed || r.ptr != r.end || format != FORMAT || key.len < 3 + SESSION_BYTES) {
-        return kl_fail(err, KL_E_CORRUPT, "A record of a session is damaged");
+        return kl_fail(err, KL_E_CORRUPT, "the record of a session is corrupt");
     }
     ret->user = kl_slice(key.ptr + 1, key.len - 2 - SESSION_BYTES);
     memcpy(ret->grant.session, key.ptr + key.len - SESSION_BYTES, SESSION_BYTES);

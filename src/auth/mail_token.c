@@ -84,7 +84,7 @@ static enum kl_rc decode_token(
     ret->expires_us = (int64_t)kl_read_le64(&r);
     if (r.failed || r.ptr != r.end || format != KL_AUTH_RECORD_FORMAT || ret->email.len > KL_EMAIL_MAX ||
         (ret->user.len > 0 && kl_user_id_check(ret->user, NULL) != KL_OK)) {
-        return kl_fail(err, KL_E_CORRUPT, "The record of a mail's token is damaged");
+        return kl_fail(err, KL_E_CORRUPT, "the record of an email token is corrupt");
     }
     return KL_OK;
 }
@@ -108,7 +108,7 @@ static enum kl_rc check_pause(
     struct kl_slice hash;
     enum kl_rc rc = read_token(NULL, b, kl_auth__key_view(key), arena, &before, &hash, err);
     if (rc == KL_OK && now_us >= before.sent_us && now_us - before.sent_us < KL_MAIL_PAUSE_S * KL_US_PER_SEC) {
-        return kl_fail(err, KL_E_RATE_LIMIT, "This address has just got such a mail");
+        return kl_fail(err, KL_E_RATE_LIMIT, "a similar email was recently sent to this address");
     }
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }

@@ -48,27 +48,26 @@ static bool fits_bcrypt(struct kl_slice password) {
 enum kl_rc kl_password_check(const struct kl_password_policy *p, struct kl_slice password, struct kl_err *err) {
     unsigned max = p->max_len && p->max_len < BCRYPT_BYTES_MAX ? p->max_len : BCRYPT_BYTES_MAX;
     if (password.len < p->min_len) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "Password is too short (minimum %u characters)", p->min_len);
+        return kl_fail(err, KL_E_INVALID_INPUT, "password is too short (minimum %u characters)", p->min_len);
     }
     if (kl_slice_starts_with(password, KL_S("SCRAM-SHA-256$"))) {
         /* psql's \password command sends a verifier in this form */
-        kl_fail(err, KL_E_INVALID_INPUT, "Password is hashed already");
-        kl_err_hint(err, "Give the password itself: ALTER USER alice WITH PASSWORD '..'.");
+        kl_fail(err, KL_E_INVALID_INPUT, "password is already hashed");
+        kl_err_hint(err, "Specify the password in plain text: ALTER USER alice WITH PASSWORD '...'.");
         return KL_E_INVALID_INPUT;
     }
     if (password.len > max) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "Password is too long (maximum %u bytes)", max);
+        return kl_fail(err, KL_E_INVALID_INPUT, "password is too long (maximum %u bytes)", max);
     }
     if (!fits_bcrypt(password)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "Password must not contain a NUL character");
+        return kl_fail(err, KL_E_INVALID_INPUT, "password must not contain a NUL character");
     }
     if (is_common(password)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "Password is too common");
+        return kl_fail(err, KL_E_INVALID_INPUT, "password is too common");
     }
     if (p->complexity && !is_complex(password)) {
         return kl_fail(err, KL_E_INVALID_INPUT,
-            "Password must contain an upper-case letter, a lower-case letter, a digit and a "
-            "special character");
+            "password must contain an uppercase letter, a lowercase letter, a digit and a special character");
     }
     return KL_OK;
 }
@@ -107,10 +106,10 @@ enum kl_rc kl_password_hash(int cost, struct kl_slice password, char ret[KL_PASS
     }
     if (!fits_bcrypt(password)) {
         return kl_fail(
-            err, KL_E_INVALID_INPUT, "Password is longer than %d bytes or contains a NUL character", BCRYPT_BYTES_MAX);
+            err, KL_E_INVALID_INPUT, "password is longer than %d bytes or contains a NUL character", BCRYPT_BYTES_MAX);
     }
     if (!gensalt(cost, setting) || !bcrypt(setting, password, ret)) {
-        return kl_fail(err, KL_E_INTERNAL, "The password could not be hashed");
+        return kl_fail(err, KL_E_INTERNAL, "could not hash the password");
     }
     if (!kl_fault("auth.no_verifier")) { /* the fault point simulates older releases, which stored no SCRAM verifier */
         kl_scram_add(password, ret);

@@ -64,7 +64,7 @@ static enum kl_rc decode(struct kl_slice id, struct kl_slice rec, struct record 
     ret->used_s = ret->format == FORMAT_USED ? (int64_t)kl_read_le64(&r) : 0;
     if (r.failed || r.ptr != r.end || ret->format < FORMAT_ENDED || ret->format > FORMAT_USED || ret->expires_s < 0 ||
         !is_token_id(id)) {
-        return kl_fail(err, KL_E_CORRUPT, "A record of a revoked token is damaged");
+        return kl_fail(err, KL_E_CORRUPT, "the record of a revoked token is corrupt");
     }
     return KL_OK;
 }
@@ -184,7 +184,7 @@ enum kl_rc kl_refresh_use(struct kl_tokens *t, struct kl_batch *b, const struct 
         if (rc == KL_OK && (now - rec.used_s > USED_AGAIN_S || rec.used_s - now > USED_AGAIN_S)) {
             kl_tokens_revoke(t, b, claims);
             rc = kl_fail(err, KL_E_INVALID_CREDENTIALS,
-                "The refresh token was used before: its session has ended, log in again");
+                "the refresh token was already used, so its session was revoked; log in again");
         }
     }
     kl_buf_deinit(&bytes);

@@ -142,11 +142,11 @@ static enum kl_rc deny(enum kl_role role, const struct kl_table *t, const char *
             "%s denied (access_level=%s)",
             title(role), t->ns, t->name, verb, kl_access_name(t->options.access));
         if (!kl_table_is_for_admins(t)) {
-            kl_err_hint(err,
-                t->options.row_security == KL_ROW_SECURITY_DISABLED
-                    ? "Its row-level security is disabled, which closes it: ALTER TABLE .. ENABLE ROW LEVEL SECURITY."
-                    : "A SHARED table is closed to users until CREATE POLICY opens some of its rows. In a table WITH "
-                      "(TYPE = 'USER') each user has rows of their own.");
+            kl_err_hint(err, t->options.row_security == KL_ROW_SECURITY_DISABLED
+                                 ? "Users cannot access a table whose row-level security is disabled. Run ALTER TABLE "
+                                   "... ENABLE ROW LEVEL SECURITY."
+                                 : "Users cannot access a SHARED table until CREATE POLICY allows some of its rows. To "
+                                   "give each user private rows, create the table WITH (TYPE = 'USER').");
         }
         return KL_E_PERMISSION_DENIED;
     }
@@ -208,10 +208,10 @@ enum kl_rc kl_auth_may_write(enum kl_role role, const struct kl_table *t, struct
     }
     if (t->type == KL_TABLE_SYSTEM) {
         return kl_fail(
-            err, KL_E_PERMISSION_DENIED, "Access denied: System table '%s.%s' cannot be written", t->ns, t->name);
+            err, KL_E_PERMISSION_DENIED, "Access denied: cannot write to system table \"%s.%s\"", t->ns, t->name);
     }
     if (t->type == KL_TABLE_VIEW) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "View '%s.%s' cannot be written", t->ns, t->name);
+        return kl_fail(err, KL_E_UNSUPPORTED, "cannot write to view \"%s.%s\"", t->ns, t->name);
     }
     enum kl_role least = KL_ROLE_USER;
     if (kl_table_is_for_admins(t)) {
@@ -257,8 +257,8 @@ enum kl_rc kl_auth_may_act_as(struct kl_slice actor, enum kl_role actor_role, st
     }
     if (service) {
         return kl_fail(err, KL_E_PERMISSION_DENIED,
-            "EXECUTE AS USER is not authorized: actor '%.*s' acts for '%.*s' only, not for '%.*s'", KL_FMT(actor),
-            KL_FMT(acts_for), KL_FMT(target));
+            "EXECUTE AS USER is not authorized: actor \"%.*s\" may act only for \"%.*s\", not for \"%.*s\"",
+            KL_FMT(actor), KL_FMT(acts_for), KL_FMT(target));
     }
     return kl_fail(err, KL_E_PERMISSION_DENIED,
         "EXECUTE AS USER is not authorized: actor '%.*s' with role %s cannot target '%.*s' with "

@@ -41,7 +41,8 @@ static enum kl_rc check_folder(const char *path, struct kl_err *err) {
         return kl_fail(err, KL_E_IO, "%s: %s", path, strerror(errno));
     }
     if (!S_ISDIR(st.st_mode) || st.st_uid != geteuid() || (st.st_mode & 022)) {
-        return kl_fail(err, KL_E_IO, "%s must be a folder of this user that nobody else can write to", path);
+        return kl_fail(err, KL_E_IO,
+            "\"%s\" must be a directory that is owned by the current user and not writable by others", path);
     }
     return KL_OK;
 }
@@ -63,7 +64,7 @@ static enum kl_rc make_folders(const char *base, const char *const *steps, size_
     char path[PATH_MAX_BYTES];
     for (size_t i = 0; i < n; i++) {
         if (snprintf(path, sizeof(path), "%s/%s", base, steps[i]) >= (int)sizeof(path)) {
-            return kl_fail(err, KL_E_IO, "The path of the token file is too long");
+            return kl_fail(err, KL_E_IO, "the path of the token file is too long");
         }
         KL_TRY(make_folder_at(path, err));
     }
@@ -78,7 +79,8 @@ static enum kl_rc find_path(int port, struct kl_buf *out, bool make_folder, stru
     char home[PATH_MAX_BYTES];
     bool has_home = home_folder(home, sizeof(home));
     if (!runtime && !has_home) {
-        return kl_fail(err, KL_E_IO, "There is no place for the token file: neither XDG_RUNTIME_DIR nor a home folder");
+        return kl_fail(
+            err, KL_E_IO, "cannot locate the token file: there is neither an XDG_RUNTIME_DIR nor a home directory");
     }
     if (runtime) {
         put_path(out, runtime, "kalamdb", port);
@@ -102,7 +104,7 @@ enum kl_rc kl_root_token_path(int port, struct kl_buf *out, bool make_folder, st
     kl_buf_init(&path, PATH_MAX_BYTES * 2);
     enum kl_rc rc = find_path(port, &path, make_folder, err);
     if (rc == KL_OK && path.failed) {
-        rc = kl_fail(err, KL_E_IO, "The path of the token file is too long");
+        rc = kl_fail(err, KL_E_IO, "the path of the token file is too long");
     }
     if (rc == KL_OK) {
         kl_buf_append(out, path.data, path.len - 1);

@@ -18,13 +18,13 @@ enum kl_rc kl_agent_scopes_parse(struct kl_slice text, unsigned *ret, struct kl_
         }
         if (i == KL_LEN(names) && word.len > 0) {
             return kl_fail(err, KL_E_INVALID_INPUT,
-                "Unknown scope '%.*s'. Scopes: read, write, write:shared, define, topic",
+                "unknown scope \"%.*s\"; valid scopes are read, write, write:shared, define and topic",
                 KL_FMT(kl_utf8_cut(word, 40)));
         }
         scopes |= word.len > 0 ? 1u << i : 0;
     }
     if (!(scopes & KL_AGENT_READ)) { /* a write can also reveal rows, through its conditions, RETURNING or errors */
-        return kl_fail(err, KL_E_INVALID_INPUT, "Every token can read, so its scopes must include 'read'");
+        return kl_fail(err, KL_E_INVALID_INPUT, "the scopes must include \"read\", because every token can read");
     }
     *ret = scopes | (scopes & KL_AGENT_WRITE_SHARED ? KL_AGENT_WRITE : 0);
     return KL_OK;
@@ -50,9 +50,9 @@ enum kl_rc kl_agent_need(
     if (s->agent == NULL || s->agent->scopes & scope) {
         return KL_OK;
     }
-    kl_fail(err, KL_E_SCOPE, "%s needs the scope '%s', which token '%s' does not have", action,
+    kl_fail(err, KL_E_SCOPE, "%s requires the scope \"%s\", which token \"%s\" does not have", action,
         names[__builtin_ctz(scope)], s->agent->name);
-    kl_err_hint(err, "Only its user can make a token with more scopes.");
+    kl_err_hint(err, "Only the token's user can create a token with more scopes.");
     if (err != NULL) {
         err->detail = scope;
     }
@@ -63,12 +63,12 @@ enum kl_rc kl_agent_refuse(const struct kl_session *s, const char *action, struc
     if (s->agent == NULL) {
         return KL_OK;
     }
-    kl_fail(err, KL_E_SCOPE, "%s is not allowed to the token of an agent, whatever its scopes", action);
-    kl_err_hint(err, "Ask the user to do it in person.");
+    kl_fail(err, KL_E_SCOPE, "%s is not allowed for an agent token, regardless of its scopes", action);
+    kl_err_hint(err, "Ask the user to do this with their own login.");
     return KL_E_SCOPE;
 }
 
 enum kl_rc kl_agent_wrong_door(struct kl_err *err) {
-    return kl_fail(err, KL_E_SCOPE,
-        "This is the token of an agent: it works at /mcp and /v1/streams/ only. Log in to use the rest");
+    return kl_fail(
+        err, KL_E_SCOPE, "an agent token is accepted only at /mcp and /v1/streams/; log in to use other endpoints");
 }

@@ -17,7 +17,8 @@
 
 #define MARK " scram:4096:"
 #define PREPARED_MAX 1024 /* buffer size in bytes; NFKC expands a 72-byte password at most elevenfold */
-_Static_assert(KL_SCRAM_ITERATIONS == 4096 && sizeof(struct kl_scram) == 80, "the stored form");
+_Static_assert(
+    KL_SCRAM_ITERATIONS == 4096 && sizeof(struct kl_scram) == 80, "the stored format depends on these values");
 
 static void hmac(const uint8_t key[32], struct kl_slice text, uint8_t ret[32]) {
     KL_ASSERT(HMAC(EVP_sha256(), key, 32, (const uint8_t *)(text.ptr ? text.ptr : ""), text.len, ret, NULL) != NULL);

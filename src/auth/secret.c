@@ -14,7 +14,7 @@ enum kl_rc kl_auth__secret_decode(struct kl_slice rec, struct kl_buf *ret, struc
     uint8_t format = kl_read_u8(&r);
     struct kl_slice secret = kl_read_lstr(&r);
     if (r.failed || r.ptr != r.end || format != KL_AUTH_RECORD_FORMAT || secret.len != SECRET_BYTES) {
-        return kl_fail(err, KL_E_CORRUPT, "The stored signing secret is damaged");
+        return kl_fail(err, KL_E_CORRUPT, "the stored signing secret is corrupt");
     }
     kl_buf_slice(ret, secret);
     return KL_OK;
@@ -26,7 +26,7 @@ enum kl_rc kl_auth__secret_load(struct kl_store *s, struct kl_buf *ret, struct k
     kl_auth__key(&key, KL_META_SECRET, KL_S(SECRET_NAME));
     enum kl_rc rc = kl_store_get(s, NULL, KL_CF_META, kl_auth__key_view(&key), &pinned, err);
     if (rc == KL_E_NOT_FOUND) {
-        return kl_fail(err, KL_E_CORRUPT, "The data directory has no signing secret");
+        return kl_fail(err, KL_E_CORRUPT, "the data directory has no signing secret");
     }
     if (rc == KL_OK) {
         rc = kl_auth__secret_decode(pinned.value, ret, err);

@@ -76,7 +76,7 @@ static enum kl_rc set_keys(
 enum kl_rc kl_tokens_new(
     struct kl_store *s, const struct kl_tokens_options *o, struct kl_tokens **ret, struct kl_err *err) {
     if (o->access_hours == 0 || o->access_hours > 24 * 365 * 10) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "The lifetime of a token must be 1 hour to 10 years");
+        return kl_fail(err, KL_E_INVALID_INPUT, "the token lifetime must be between 1 hour and 10 years");
     }
     struct kl_tokens *t = kl_xcalloc(1, sizeof(*t));
     t->store = s;
@@ -387,7 +387,7 @@ static enum kl_rc take_claims(struct kl_slice claims, struct kl_slice signed_tex
     if (!has_sub || !has_role || !has_kind || !good_epoch) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "Token is missing required claims:%s%s%s%s",
             has_sub ? "" : " sub (the user's id)", has_role ? "" : " role (user, service, dba or system)",
-            has_kind ? "" : " token_type (access)", good_epoch ? "" : " epoch, where it is given, is a number");
+            has_kind ? "" : " token_type (access)", good_epoch ? "" : " epoch (a number, if present)");
     }
     ret->epoch = (uint32_t)epoch;
     take_id(kl_json_text(claims, "jti", arena), signed_text, ret->id);

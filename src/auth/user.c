@@ -19,18 +19,19 @@ static bool is_bad_byte(unsigned char c) { return c < 0x20 || c == 0x7f || c == 
 
 enum kl_rc kl_user_id_check(struct kl_slice id, struct kl_err *err) {
     if (id.len == 0) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "User id cannot be empty");
+        return kl_fail(err, KL_E_INVALID_INPUT, "user id cannot be empty");
     }
     if (id.len > KL_USER_ID_MAX) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "User id is too long (%zu bytes, max %d)", id.len, KL_USER_ID_MAX);
+        return kl_fail(err, KL_E_INVALID_INPUT, "user id is too long (%zu bytes, maximum %d)", id.len, KL_USER_ID_MAX);
     }
     if (!kl_utf8_valid(id)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "User id is not valid UTF-8");
+        return kl_fail(err, KL_E_INVALID_INPUT, "user id is not valid UTF-8");
     }
     for (size_t i = 0; i < id.len; i++) {
         /* User ids become directory names in archive storage, so they must be safe path components. */
         if (is_bad_byte((unsigned char)id.ptr[i]) || (id.ptr[i] == '.' && i + 1 < id.len && id.ptr[i + 1] == '.')) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "User id must not contain '..', '/', '\\' or control characters");
+            return kl_fail(
+                err, KL_E_INVALID_INPUT, "user id must not contain \"..\", \"/\", \"\\\" or control characters");
         }
     }
     return KL_OK;
@@ -96,7 +97,7 @@ enum kl_rc kl_user_decode(struct kl_slice id, struct kl_slice rec, struct kl_use
     }
     if (r.failed || r.ptr != r.end || !complete || format != KL_AUTH_RECORD_FORMAT || role > KL_ROLE_SYSTEM ||
         auth_type < KL_AUTH_PASSWORD || auth_type > KL_AUTH_ANONYMOUS || kl_user_id_check(id, NULL) != KL_OK) {
-        return kl_fail(err, KL_E_CORRUPT, "A user record is damaged");
+        return kl_fail(err, KL_E_CORRUPT, "a user record is corrupt");
     }
     *ret = u;
     return KL_OK;
@@ -112,7 +113,7 @@ static enum kl_rc keep(struct kl_arena *arena, struct kl_user *u, struct kl_err 
         dup_slice(arena, &u->auth_data) && dup_slice(arena, &u->storage_id) && dup_slice(arena, &u->acts_for)) {
         return KL_OK;
     }
-    return kl_fail(err, KL_E_NOMEM, "The request's memory budget is exhausted");
+    return kl_fail(err, KL_E_NOMEM, "request exceeds its memory budget");
 }
 
 static enum kl_rc not_found(struct kl_slice id, struct kl_err *err) {

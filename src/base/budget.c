@@ -234,20 +234,20 @@ enum kl_rc kl_charge_error(const struct kl_charge *c, struct kl_err *err) {
     size_t most = c->budget->user_most;
     if (c->refused > most) {
         return kl_fail(err, KL_E_TOO_LARGE,
-            "the request needs more memory than a user may have (%zu bytes, limits.user_memory_bytes); ask for fewer "
-            "rows at a time",
+            "request exceeds the per-user memory limit of %zu bytes (limits.user_memory_bytes); fetch fewer rows at a "
+            "time",
             most);
     }
     if (c->by_others) {
-        kl_fail(err, KL_E_OVERLOADED, "the memory for requests of all users is full (%zu bytes, limits.memory_bytes)",
+        kl_fail(err, KL_E_OVERLOADED,
+            "the server's memory limit of %zu bytes for all requests is reached (limits.memory_bytes)",
             c->budget->most);
-        kl_err_hint(err, "Try again in a moment, or fetch fewer rows at a time.");
+        kl_err_hint(err, "Try again later, or fetch fewer rows at a time.");
         return KL_E_OVERLOADED;
     }
     return kl_fail(err, KL_E_OVERLOADED,
-        "your other requests hold your share of the server's memory (at most %zu bytes, limits.user_memory_bytes); "
-        "read their answers, "
-        "or try again later",
+        "your concurrent requests exceed the per-user memory limit of %zu bytes (limits.user_memory_bytes); "
+        "read their responses, or try again later",
         most);
 }
 

@@ -48,7 +48,7 @@ void kl_charge_sub(struct kl_charge *c, size_t bytes);
  * message KL_BUDGET_EVICTED. An owner that keeps memory for a client between requests calls this function at least once
  * a second during that time, which marks the memory as idle. */
 bool kl_charge_is_evicted(struct kl_charge *c);
-#define KL_BUDGET_EVICTED "the server is short of memory, and this user holds the most while idle"
+#define KL_BUDGET_EVICTED "the server is low on memory, and this user holds the most idle memory"
 /* Sets err after a rejected allocation. Returns KL_E_TOO_LARGE if the request alone exceeds the per-user limit, and
  * KL_E_OVERLOADED otherwise. */
 enum kl_rc kl_charge_error(const struct kl_charge *c, struct kl_err *err);

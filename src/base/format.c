@@ -22,8 +22,7 @@ enum kl_rc kl_format_need(unsigned format, const char *feature, struct kl_err *e
     if (kl_format() >= format) {
         return KL_OK;
     }
-    kl_fail(
-        err, KL_E_UNSUPPORTED, "%s needs CLUSTER UPGRADE: the cluster still writes what older programs read", feature);
-    kl_err_hint(err, "Start every server with this program, then run CLUSTER UPGRADE.");
+    kl_fail(err, KL_E_UNSUPPORTED, "%s needs CLUSTER UPGRADE: the cluster still uses an older data format", feature);
+    kl_err_hint(err, "Restart every node with this version of the server, then run CLUSTER UPGRADE.");
     return KL_E_UNSUPPORTED;
 }

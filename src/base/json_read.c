@@ -167,12 +167,12 @@ enum kl_rc kl_json_unquote(struct kl_slice quoted, struct kl_arena *arena, struc
     }
     char *room = kl_arena_alloc(arena, in.len + 1);
     if (!room) {
-        return kl_fail(err, KL_E_TOO_LARGE, "a JSON text does not fit in the memory budget");
+        return kl_fail(err, KL_E_TOO_LARGE, "JSON string does not fit in the memory budget");
     }
     struct kl_buf out = kl_buf_on(room, in.len + 1);
     if (!decode_string(in, &out)) {
-        return kl_fail(
-            err, KL_E_EXEC, "unsupported Unicode escape sequence: \\u0000 and half a surrogate pair are no text");
+        return kl_fail(err, KL_E_EXEC,
+            "unsupported Unicode escape sequence: \\u0000 and unpaired surrogates cannot be converted to text");
     }
     *ret = kl_buf_view(&out);
     return KL_OK;

@@ -24,7 +24,8 @@
 
 #define LONGEST_MESSAGE ((size_t)16 << 10)
 #define LONGEST_LINE (LONGEST_MESSAGE * 6 + 1024) /* escaping expands a byte to at most six, as in \u0000 */
-_Static_assert(LONGEST_LINE < KL_LOG_RECENT_BYTES / 4, "half of the lines that are kept have room for one more");
+_Static_assert(LONGEST_LINE < KL_LOG_RECENT_BYTES / 4,
+    "dropping half of the recent lines must free enough space for another line");
 
 static _Atomic int current_level = KL_LOG_INFO;
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
@@ -39,7 +40,7 @@ enum kl_rc kl_log_configure(const struct kl_log_config *config, struct kl_err *e
     if (config->path) {
         fd = open(config->path, O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC, 0640);
         if (fd < 0) {
-            return kl_fail(err, KL_E_IO, "cannot open log file %s: %s", config->path, strerror(errno));
+            return kl_fail(err, KL_E_IO, "cannot open log file \"%s\": %s", config->path, strerror(errno));
         }
     }
     pthread_mutex_lock(&lock);
@@ -143,7 +144,7 @@ static void put_json(
 static struct kl_slice format_message(char *text, size_t size, const char *fmt, va_list ap) {
     int n = vsnprintf(text, size, fmt, ap);
     if (n < 0) {
-        return KL_S("(a message that cannot be formatted)");
+        return KL_S("(message could not be formatted)");
     }
     if ((size_t)n < size) {
         return kl_slice(text, (size_t)n);

@@ -2,9 +2,10 @@
 
 enum kl_rc kl_steps_renew(struct kl_steps *b, struct kl_err *err) {
     if (b->brief) {
-        enum kl_rc rc = kl_fail(err, KL_E_COSTLY, "an expression takes too long to be evaluated while others wait");
-        kl_err_hint(err, "long texts, regular expressions and JSON documents take long; a shorter value or a simpler "
-                         "pattern does not");
+        enum kl_rc rc =
+            kl_fail(err, KL_E_COSTLY, "expression is too expensive to evaluate while other requests are waiting");
+        kl_err_hint(err, "Long strings, regular expressions and JSON documents are slow to process. Use a shorter "
+                         "value or a simpler pattern.");
         return rc;
     }
     KL_TRY(kl_until_check(&b->until, err));

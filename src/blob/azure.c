@@ -76,7 +76,7 @@ enum kl_rc kl_blob__azure_sign(
     kl_buf_deinit(&key);
     kl_buf_deinit(&text);
     kl_buf_deinit(&signature);
-    return ok ? KL_OK : kl_fail(err, KL_E_INVALID_INPUT, "the account's key is no base64");
+    return ok ? KL_OK : kl_fail(err, KL_E_INVALID_INPUT, "the account key is not valid base64");
 }
 
 /* ---- writing ---- */

@@ -25,20 +25,20 @@ static const char *bad_part(const char *p, size_t n) {
         return "is empty";
     }
     if ((n == 1 && p[0] == '.') || (n == 2 && p[0] == '.' && p[1] == '.')) {
-        return "is '.' or '..'";
+        return "is \".\" or \"..\"";
     }
     if (n > PART_NAME_MAX) {
         return "is too long";
     }
     if (strncmp(p, KL_BLOB__TEMP, strlen(KL_BLOB__TEMP)) == 0) {
-        return "begins with '" KL_BLOB__TEMP "'";
+        return "begins with \"" KL_BLOB__TEMP "\"";
     }
     if (strncmp(p, KL_BLOB__MARK, strlen(KL_BLOB__MARK)) == 0) {
-        return "begins with '" KL_BLOB__MARK "'";
+        return "begins with \"" KL_BLOB__MARK "\"";
     }
     for (size_t i = 0; i < n; i++) {
         if ((unsigned char)p[i] < 0x20 || p[i] == 0x7f || p[i] == '\\') {
-            return "has a backslash or a control character";
+            return "contains a backslash or a control character";
         }
     }
     return NULL;
@@ -54,17 +54,17 @@ static enum kl_rc check_path(const char *path, bool prefix, struct kl_err *err) 
         return kl_fail(err, KL_E_INVALID_INPUT, "the path is longer than %d bytes", KL_BLOB_PATH_MAX);
     }
     if (!kl_utf8_valid(kl_slice(path, len))) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "the path is no UTF-8");
+        return kl_fail(err, KL_E_INVALID_INPUT, "the path is not encoded in UTF-8");
     }
     if (prefix && path[len - 1] != '/') {
-        return kl_fail(err, KL_E_INVALID_INPUT, "a prefix ends in '/'");
+        return kl_fail(err, KL_E_INVALID_INPUT, "a prefix must end in \"/\"");
     }
     const char *end = path + len - prefix;
     for (const char *p = path; p <= end;) {
         size_t n = strcspn(p, "/");
         const char *why = bad_part(p, KL_MIN(n, (size_t)(end - p)));
         if (why) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "a part of the path %s", why);
+            return kl_fail(err, KL_E_INVALID_INPUT, "a component of the path %s", why);
         }
         p += n + 1;
     }
@@ -108,7 +108,7 @@ static enum kl_rc open_folder(struct kl_blob *b, struct kl_err *err) {
     for (const char *p = base; *p; p += strspn(p, "/")) {
         size_t n = strcspn(p, "/");
         if (n == 2 && p[0] == '.' && p[1] == '.') {
-            return kl_fail(err, KL_E_INVALID_INPUT, "BASE_DIRECTORY must not contain '..'");
+            return kl_fail(err, KL_E_INVALID_INPUT, "BASE_DIRECTORY must not contain \"..\"");
         }
         p += n;
     }
@@ -176,7 +176,7 @@ static enum kl_rc put_file(struct kl_blob *b, const char *path, const char *file
     struct stat st;
     int fd = open(file, O_RDONLY | O_CLOEXEC);
     if (fd < 0 || fstat(fd, &st) != 0 || !S_ISREG(st.st_mode)) {
-        kl_fail(err, KL_E_IO, "cannot read %s: %s", file, fd < 0 ? strerror(errno) : "no file");
+        kl_fail(err, KL_E_IO, "cannot read \"%s\": %s", file, fd < 0 ? strerror(errno) : "not a regular file");
         if (fd >= 0) {
             close(fd);
         }
@@ -204,7 +204,7 @@ static enum kl_rc get(struct kl_blob *b, const char *path, const struct kl_blob_
     const struct kl_until *until, struct kl_err *err) {
     enum kl_rc rc = check_path(path, false, err);
     if (rc == KL_OK && range && range->length > UINT64_MAX - range->offset) {
-        rc = kl_fail(err, KL_E_INVALID_INPUT, "there is no such range");
+        rc = kl_fail(err, KL_E_INVALID_INPUT, "the byte range is too large");
     }
     if (rc == KL_OK) {
         rc = b->ops->get(b, path, range, to, until, err);
@@ -225,15 +225,15 @@ enum kl_rc kl_blob_get_file(struct kl_blob *b, const char *path, const struct kl
     const struct kl_until *until, struct kl_err *err) {
     struct kl_blob__sink to = {.fd = open(file, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600)};
     if (to.fd < 0) {
-        return kl_fail(err, errno == EEXIST ? KL_E_EXISTS : KL_E_IO, "cannot make %s: %s", file, strerror(errno));
+        return kl_fail(err, errno == EEXIST ? KL_E_EXISTS : KL_E_IO, "cannot create \"%s\": %s", file, strerror(errno));
     }
     enum kl_rc rc = get(b, path, range, &to, until, err);
     /* A failed attempt may have written more bytes than the successful one. */
     if (rc == KL_OK && ftruncate(to.fd, (off_t)to.bytes) != 0) {
-        rc = kl_fail(err, KL_E_IO, "cannot write %s: %s", file, strerror(errno));
+        rc = kl_fail(err, KL_E_IO, "cannot write \"%s\": %s", file, strerror(errno));
     }
     if (close(to.fd) != 0 && rc == KL_OK) {
-        rc = kl_fail(err, KL_E_IO, "cannot write %s: %s", file, strerror(errno));
+        rc = kl_fail(err, KL_E_IO, "cannot write \"%s\": %s", file, strerror(errno));
     }
     if (rc != KL_OK) {
         unlink(file);
@@ -296,7 +296,7 @@ enum kl_rc kl_blob_delete_prefix(
     struct removal r = {.b = b, .until = until};
     const struct kl_blob_visitor v = {remove_item, &r};
     enum kl_rc rc =
-        prefix[0] ? check_path(prefix, true, err) : kl_fail(err, KL_E_INVALID_INPUT, "everything is no prefix");
+        prefix[0] ? check_path(prefix, true, err) : kl_fail(err, KL_E_INVALID_INPUT, "the prefix must not be empty");
     if (rc == KL_OK) {
         rc = b->ops->list(b, prefix, &v, until, err);
     }
@@ -306,5 +306,5 @@ enum kl_rc kl_blob_delete_prefix(
     if (ret_deleted) {
         *ret_deleted = r.n;
     }
-    return kl_blob__say(b, "delete what is below", prefix, rc, err);
+    return kl_blob__say(b, "delete the objects under", prefix, rc, err);
 }

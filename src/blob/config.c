@@ -27,7 +27,7 @@ static enum kl_rc copy_member(
     }
     struct kl_slice text = kl_json_text(object, m->name, arena);
     if (text.len == 0) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "\"%s\" in %s must be a text", m->name, what);
+        return kl_fail(err, KL_E_INVALID_INPUT, "\"%s\" in %s must be a non-empty string", m->name, what);
     }
     *m->text = text.ptr;
     return KL_OK;
@@ -48,8 +48,8 @@ static enum kl_rc check_names(
             for (i = 0; i < n; i++) {
                 kl_buf_printf(&known, "%s%s", i ? ", " : "", members[i].name);
             }
-            kl_fail(err, KL_E_INVALID_INPUT, "%s has no %.*s: there are %.*s", what, (int)KL_MIN(name.len, (size_t)62),
-                name.ptr, KL_FMT(kl_buf_view(&known)));
+            kl_fail(err, KL_E_INVALID_INPUT, "%s has an unknown key %.*s: the allowed keys are %.*s", what,
+                (int)KL_MIN(name.len, (size_t)62), name.ptr, KL_FMT(kl_buf_view(&known)));
             kl_buf_deinit(&known);
             return KL_E_INVALID_INPUT;
         }
@@ -119,7 +119,7 @@ enum kl_rc kl_blob_read_config(
         i++;
     }
     if (i == KL_LEN(types)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "there are no storages of type '%.40s'", t->type);
+        return kl_fail(err, KL_E_INVALID_INPUT, "unknown storage type \"%.40s\"", t->type);
     }
     c.type = (enum kl_blob_type)i;
     if (c.type != KL_BLOB_FILESYSTEM) {

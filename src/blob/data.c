@@ -46,7 +46,7 @@ static enum kl_rc feed(EVP_MD_CTX *md, const struct kl_blob__source *s, struct k
     for (uint64_t at = 0; at < s->size;) {
         ssize_t n = kl_blob__pread(s, step, STEP_BYTES, at);
         if (n <= 0) {
-            return kl_fail(err, KL_E_IO, "the file cannot be read: %s", n < 0 ? strerror(errno) : "it became shorter");
+            return kl_fail(err, KL_E_IO, "cannot read the file: %s", n < 0 ? strerror(errno) : "file was truncated");
         }
         EVP_DigestUpdate(md, step, (size_t)n);
         at += (uint64_t)n;
@@ -64,7 +64,7 @@ enum kl_rc kl_blob__digest(
         rc = feed(md, s, err);
         EVP_DigestFinal_ex(md, sum, &n);
     } else {
-        kl_fail(err, rc, "OpenSSL offers no %s", kind == KL_BLOB__MD5 ? "MD5" : "SHA-256");
+        kl_fail(err, rc, "OpenSSL does not provide %s", kind == KL_BLOB__MD5 ? "MD5" : "SHA-256");
     }
     EVP_MD_CTX_free(md);
     struct kl_buf text = kl_buf_on(out, 80);
@@ -90,7 +90,7 @@ enum kl_rc kl_blob__take(struct kl_blob__sink *s, struct kl_slice bytes, struct 
     if (s->buf) {
         kl_buf_slice(s->buf, bytes);
         s->bytes += bytes.len;
-        return s->buf->failed ? kl_fail(err, KL_E_TOO_LARGE, "it is larger than the room for it") : KL_OK;
+        return s->buf->failed ? kl_fail(err, KL_E_TOO_LARGE, "the object exceeds the size limit of the buffer") : KL_OK;
     }
     while (bytes.len > 0) {
         ssize_t n =
@@ -99,7 +99,7 @@ enum kl_rc kl_blob__take(struct kl_blob__sink *s, struct kl_slice bytes, struct 
             continue;
         }
         if (n < 0) {
-            return kl_fail(err, KL_E_IO, "the file for it cannot be written: %s", strerror(errno));
+            return kl_fail(err, KL_E_IO, "cannot write the local file: %s", strerror(errno));
         }
         s->bytes += (uint64_t)n;
         bytes = kl_slice_from(bytes, (size_t)n);

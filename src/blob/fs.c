@@ -39,7 +39,7 @@ static enum kl_rc failed(struct kl_err *err, const char *doing) {
     }
     kl_fail(err, rc, "%s: %s", doing, strerror(code));
     if (blocked) {
-        kl_err_hint(err, "a part of the path is no folder; symbolic links are not followed");
+        kl_err_hint(err, "A component of the path is not a directory. Symbolic links are not followed.");
     }
     return rc;
 }
@@ -67,7 +67,7 @@ static void mark_name(const char *mark, char ret[PART_BYTES]) { snprintf(ret, PA
 
 static enum kl_rc open_any_base(const struct kl_blob *b, int *ret, struct kl_err *err) {
     *ret = open(b->c.base, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    return *ret >= 0 ? KL_OK : failed(err, "the base folder cannot be opened");
+    return *ret >= 0 ? KL_OK : failed(err, "cannot open the base directory");
 }
 
 /* Opens the base directory. Returns KL_E_IO if the store is configured with a marker file and that file is missing. */
@@ -84,8 +84,9 @@ static enum kl_rc open_base(const struct kl_blob *b, int *ret, struct kl_err *er
     if (rc == KL_OK) {
         close(*ret);
     }
-    kl_fail(err, KL_E_IO, "the file %s is not in the storage's folder: its disk is probably not mounted", name);
-    kl_err_hint(err, "Mount the disk; or make an empty file of that name, if the folder is the right one.");
+    kl_fail(err, KL_E_IO,
+        "the marker file \"%s\" is missing from the storage's directory: its disk is probably not mounted", name);
+    kl_err_hint(err, "Mount the disk or, if the directory is correct, create an empty file with that name.");
     return KL_E_IO;
 }
 
@@ -103,7 +104,7 @@ enum kl_rc kl_blob_mark(struct kl_blob *b, const char *mark, struct kl_err *err)
     bool there = fd < 0 && errno == EEXIST;
     bool done = there || (fd >= 0 && write(fd, text, strlen(text)) == (ssize_t)strlen(text) && sync_fd(fd) == 0 &&
                              sync_fd(base) == 0);
-    enum kl_rc rc = done ? KL_OK : failed(err, "the mark of the storage cannot be written");
+    enum kl_rc rc = done ? KL_OK : failed(err, "cannot write the storage's marker file");
     if (fd >= 0) {
         close(fd);
     }
@@ -131,7 +132,7 @@ static enum kl_rc open_parent(
         close(fd);
         errno = code;
         if (next < 0) {
-            return failed(err, "a folder on the way cannot be opened");
+            return failed(err, "cannot open a parent directory");
         }
         fd = next;
     }
@@ -149,7 +150,7 @@ static enum kl_rc read_names(int fd, struct kl_buf *names, struct kl_err *err) {
         if (copy >= 0) {
             close(copy);
         }
-        return failed(err, "a folder cannot be read");
+        return failed(err, "cannot read a directory");
     }
     const struct dirent *e;
     while (errno = 0, (e = readdir(d))) {
@@ -157,9 +158,9 @@ static enum kl_rc read_names(int fd, struct kl_buf *names, struct kl_err *err) {
             kl_buf_append(names, e->d_name, strlen(e->d_name) + 1);
         }
     }
-    enum kl_rc rc = errno ? failed(err, "a folder cannot be read") : KL_OK;
+    enum kl_rc rc = errno ? failed(err, "cannot read a directory") : KL_OK;
     closedir(d);
-    return names->failed ? kl_fail(err, KL_E_TOO_LARGE, "a folder has too many files") : rc;
+    return names->failed ? kl_fail(err, KL_E_TOO_LARGE, "a directory has too many files") : rc;
 }
 
 /* ---- temporary files: in KL_BLOB__TEMP under the base, locked while they are written ---- */
@@ -168,7 +169,7 @@ static enum kl_rc open_temps(const struct kl_blob *b, int *ret, struct kl_err *e
     int base;
     KL_TRY(open_base(b, &base, err));
     int fd = make_folder(base, KL_BLOB__TEMP) == 0 ? open_folder(base, KL_BLOB__TEMP) : -1;
-    enum kl_rc rc = fd >= 0 ? KL_OK : failed(err, "the folder for files under way cannot be opened");
+    enum kl_rc rc = fd >= 0 ? KL_OK : failed(err, "cannot open the directory for temporary files");
     close(base);
     *ret = fd;
     return rc;
@@ -201,7 +202,7 @@ static enum kl_rc write_step(int fd, struct kl_slice bytes, struct kl_err *err) 
     while (bytes.len > 0) {
         ssize_t n = kl_fault("blob.fs.write") ? (errno = ENOSPC, -1) : write(fd, bytes.ptr, bytes.len);
         if (n < 0 && errno != EINTR) {
-            return failed(err, "writing failed");
+            return failed(err, "cannot write the file");
         }
         bytes = kl_slice_from(bytes, (size_t)KL_MAX(n, (ssize_t)0));
     }
@@ -218,27 +219,27 @@ static enum kl_rc copy_in(int fd, const struct kl_blob__source *s, const struct 
         if (s->fd >= 0) {
             ssize_t got = kl_blob__pread(s, step, n, at);
             if (got <= 0) {
-                return got < 0 ? failed(err, "the file cannot be read")
-                               : kl_fail(err, KL_E_IO, "the file became shorter");
+                return got < 0 ? failed(err, "cannot read the source file")
+                               : kl_fail(err, KL_E_IO, "the source file was truncated");
             }
             n = (size_t)got;
         }
         KL_TRY(write_step(fd, kl_slice(from, n), err));
         at += n;
     }
-    return sync_fd(fd) == 0 ? KL_OK : failed(err, "syncing failed");
+    return sync_fd(fd) == 0 ? KL_OK : failed(err, "cannot sync the file");
 }
 
 static enum kl_rc take_name(int from_folder, const char *from, int parent, const char *name, struct kl_err *err) {
     if (renameat(from_folder, from, parent, name) != 0) {
         bool elsewhere = errno == EXDEV;
-        enum kl_rc rc = failed(err, "it cannot take its name");
+        enum kl_rc rc = failed(err, "cannot rename the temporary file");
         if (elsewhere) {
-            kl_err_hint(err, "All folders of a storage have to be on one file system.");
+            kl_err_hint(err, "All directories of a storage must be on the same file system.");
         }
         return rc;
     }
-    return sync_fd(parent) == 0 ? KL_OK : failed(err, "syncing the folder failed");
+    return sync_fd(parent) == 0 ? KL_OK : failed(err, "cannot sync the directory");
 }
 
 /* Writes a source to a locked temporary file, and then renames that file to `name` in the directory `parent`. */
@@ -250,7 +251,7 @@ static enum kl_rc write_in(const struct kl_blob *b, int parent, const char *name
     snprintf(temp, sizeof temp, "%016llx", (unsigned long long)kl_random_u64());
     int fd = openat(folder, temp, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, 0600);
     enum kl_rc rc =
-        fd >= 0 && flock(fd, LOCK_EX) == 0 ? copy_in(fd, s, until, err) : failed(err, "a file cannot be made");
+        fd >= 0 && flock(fd, LOCK_EX) == 0 ? copy_in(fd, s, until, err) : failed(err, "cannot create a temporary file");
     rc = rc == KL_OK ? take_name(folder, temp, parent, name, err) : rc;
     if (rc != KL_OK) {
         unlinkat(folder, temp, 0); /* has no effect if the rename succeeded */
@@ -269,7 +270,7 @@ static bool move_in(
     if (!s->move || fchmod(s->fd, 0600) != 0 || sync_fd(s->fd) != 0 || renameat(AT_FDCWD, s->move, parent, name) != 0) {
         return false;
     }
-    *ret = sync_fd(parent) == 0 ? KL_OK : failed(err, "syncing the folder failed");
+    *ret = sync_fd(parent) == 0 ? KL_OK : failed(err, "cannot sync the directory");
     return true;
 }
 
@@ -304,9 +305,9 @@ static enum kl_rc find_object(
     struct stat st;
     KL_TRY(open_parent(b, path, TO_READ, &parent, &name, err));
     int fd = openat(parent, name, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
-    enum kl_rc rc = fd >= 0 && fstat(fd, &st) == 0 ? KL_OK : failed(err, "it cannot be opened");
+    enum kl_rc rc = fd >= 0 && fstat(fd, &st) == 0 ? KL_OK : failed(err, "cannot open the file");
     if (rc == KL_OK && !S_ISREG(st.st_mode)) {
-        rc = kl_fail(err, KL_E_NOT_FOUND, "it is no file");
+        rc = kl_fail(err, KL_E_NOT_FOUND, "not a regular file");
     }
     close(parent);
     if (rc != KL_OK) {
@@ -353,7 +354,8 @@ static enum kl_rc copy_out(
         KL_TRY(kl_blob__check_until(until, err));
         ssize_t n = kl_blob__pread(s, step, STEP_BYTES, at);
         if (n <= 0) {
-            return n < 0 ? failed(err, "reading failed") : kl_fail(err, KL_E_IO, "it became shorter while it was read");
+            return n < 0 ? failed(err, "cannot read the file")
+                         : kl_fail(err, KL_E_IO, "the file was truncated while it was being read");
         }
         KL_TRY(kl_blob__take(to, kl_slice(step, (size_t)n), err));
         at += (uint64_t)n;
@@ -368,7 +370,7 @@ static enum kl_rc fs_get(struct kl_blob *b, const char *path, const struct kl_bl
     KL_TRY(open_object(b, path, &s.fd, &s.size, err));
     enum kl_rc rc = KL_OK;
     if (range && range->offset > 0 && range->offset >= s.size) {
-        rc = kl_fail(err, KL_E_INVALID_INPUT, "the range begins behind its end");
+        rc = kl_fail(err, KL_E_INVALID_INPUT, "the range starts past the end of the object");
     } else if (range) {
         uint64_t left = s.size - range->offset;
         s = kl_blob__part(s, range->offset, range->length ? KL_MIN(range->length, left) : left);
@@ -415,9 +417,9 @@ static enum kl_rc fs_remove(struct kl_blob *b, const char *path, const struct kl
     enum kl_rc rc = open_parent(b, path, TO_REMOVE, &parent, &name, err);
     if (rc == KL_OK) {
         if (unlinkat(parent, name, 0) != 0) {
-            rc = errno == EISDIR ? KL_E_NOT_FOUND : failed(err, "it cannot be removed");
+            rc = errno == EISDIR ? KL_E_NOT_FOUND : failed(err, "cannot delete the file");
         } else if (sync_fd(parent) != 0) {
-            rc = failed(err, "syncing the folder failed");
+            rc = failed(err, "cannot sync the directory");
         }
         close(parent);
     }
@@ -444,7 +446,7 @@ static enum kl_rc walk_folder(struct walk *w, int fd, struct kl_err *err);
 static enum kl_rc walk_entry(struct walk *w, int at, const char *name, struct kl_err *err) {
     struct stat st;
     if (fstatat(at, name, &st, AT_SYMLINK_NOFOLLOW) != 0) {
-        return errno == ENOENT ? KL_OK : failed(err, "a file cannot be looked at");
+        return errno == ENOENT ? KL_OK : failed(err, "cannot stat a file");
     }
     if (strcmp(name, KL_BLOB__TEMP) == 0 || strncmp(name, KL_BLOB__MARK, strlen(KL_BLOB__MARK)) == 0) {
         return KL_OK;
@@ -452,7 +454,7 @@ static enum kl_rc walk_entry(struct walk *w, int at, const char *name, struct kl
     if (S_ISDIR(st.st_mode)) {
         int fd = open_folder(at, name);
         if (fd < 0) {
-            return errno == ENOENT ? KL_OK : failed(err, "a folder cannot be opened");
+            return errno == ENOENT ? KL_OK : failed(err, "cannot open a directory");
         }
         kl_buf_putc(&w->path, '/');
         enum kl_rc rc = walk_folder(w, fd, err);
@@ -471,8 +473,8 @@ static enum kl_rc walk_entry(struct walk *w, int at, const char *name, struct kl
 static enum kl_rc walk_folder(struct walk *w, int fd, struct kl_err *err) {
     struct kl_buf names = {0};
     size_t len = w->path.len;
-    enum kl_rc rc =
-        ++w->depth <= DEPTH_MAX ? read_names(fd, &names, err) : kl_fail(err, KL_E_IO, "folders are too deep");
+    enum kl_rc rc = ++w->depth <= DEPTH_MAX ? read_names(fd, &names, err)
+                                            : kl_fail(err, KL_E_IO, "directories are nested too deeply");
     for (size_t at = 0; rc == KL_OK && at < names.len; at += strlen(names.data + at) + 1) {
         rc = kl_blob__check_until(w->until, err);
         if (rc == KL_OK) {

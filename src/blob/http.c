@@ -16,7 +16,7 @@ static enum kl_rc on_read(void *ctx, void *to, size_t n, uint64_t at, size_t *re
     const struct exchange *x = ctx;
     ssize_t got = kl_blob__pread(&x->r->body, to, n, at);
     if (got < 0 || (got == 0 && at < x->r->body.size)) {
-        return kl_fail(err, KL_E_IO, "the file cannot be read: %s", got < 0 ? strerror(errno) : "it became shorter");
+        return kl_fail(err, KL_E_IO, "cannot read the file: %s", got < 0 ? strerror(errno) : "file was truncated");
     }
     *ret_n = (size_t)got;
     return KL_OK;
@@ -33,7 +33,7 @@ static enum kl_rc on_body(void *ctx, int status, struct kl_slice bytes, struct k
         return kl_blob__take(x->r->sink, bytes, err);
     }
     kl_buf_slice(text, bytes);
-    return text->failed ? kl_fail(err, KL_E_IO, "the answer is larger than %zu bytes", TEXT_BYTES) : KL_OK;
+    return text->failed ? kl_fail(err, KL_E_IO, "the response is larger than %zu bytes", TEXT_BYTES) : KL_OK;
 }
 
 static void copy_value(char *to, size_t size, struct kl_slice v) {

@@ -96,7 +96,10 @@ enum kl_rc kl_blob__exchange(struct kl_blob *b, struct kl_blob__request *r, stru
 /* Returns KL_E_CANCELLED or KL_E_TIMEOUT, with a message, if the operation must stop, and KL_OK otherwise. */
 static inline enum kl_rc kl_blob__check_until(const struct kl_until *until, struct kl_err *err) {
     enum kl_rc rc = kl_until_over(until);
-    return rc == KL_OK ? rc : kl_fail(err, rc, rc == KL_E_CANCELLED ? "cancelled" : "the time for it is over");
+    if (rc == KL_OK) {
+        return KL_OK;
+    }
+    return kl_fail(err, rc, rc == KL_E_CANCELLED ? "canceled" : "timed out");
 }
 
 /* ---- backends ---- */

@@ -9,7 +9,7 @@
 static enum kl_rc check_text(const char *what, const char *text, size_t max, struct kl_err *err) {
     for (const char *p = text; text && *p; p++) {
         if (*p <= 0x20 || *p >= 0x7f) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "%s must have no spaces or special characters", what);
+            return kl_fail(err, KL_E_INVALID_INPUT, "%s must not contain spaces or special characters", what);
         }
     }
     if (text && strlen(text) > max) {
@@ -43,8 +43,8 @@ static enum kl_rc check_address(
         return kl_fail(err, KL_E_INVALID_INPUT, "%s must be https://host[:port][/path]", what);
     }
     if (!tls && !allow_http && !is_loopback(*ret_host)) {
-        kl_fail(err, KL_E_INVALID_INPUT, "%s is http://, which lets everybody on the way read what is stored", what);
-        kl_err_hint(err, "use https://, or set \"allow_http\": true in the storage's CONFIG");
+        kl_fail(err, KL_E_INVALID_INPUT, "%s uses http://, which sends the stored data unencrypted", what);
+        kl_err_hint(err, "Use https://, or set \"allow_http\": true in the storage's CONFIG.");
         return KL_E_INVALID_INPUT;
     }
     return KL_OK;
@@ -65,18 +65,18 @@ static enum kl_rc split_base(struct kl_blob *b, struct kl_err *err) {
         }
     }
     if (n < 3 || n > 222) {
-        return kl_fail(
-            err, KL_E_INVALID_INPUT, "'%.80s' is no bucket: 3 or more letters, digits, '-', '.' and '_'", base);
+        return kl_fail(err, KL_E_INVALID_INPUT,
+            "invalid bucket name \"%.80s\": expected 3 to 222 letters, digits, \"-\", \".\" or \"_\"", base);
     }
     b->bucket = kl_arena_dup(&b->arena, kl_slice(base, n)).ptr;
     const char *folder = base + n + (base[n] == '/');
     bool open = folder[0] && base[len - 1] != '/';
     b->folder = kl_arena_printf(&b->arena, "%s%s", folder, open ? "/" : "");
     if (strstr(b->folder, "//") || strstr(b->folder, "./") || strlen(b->folder) > 100) {
-        return kl_fail(
-            err, KL_E_INVALID_INPUT, "the folder in the bucket must be short, without empty parts, '.' or '..'");
+        return kl_fail(err, KL_E_INVALID_INPUT,
+            "the path in the bucket must have at most 100 bytes, and no empty, \".\" or \"..\" components");
     }
-    return check_text("the folder in the bucket", b->folder, 100, err);
+    return check_text("the path in the bucket", b->folder, 100, err);
 }
 
 static const char *default_endpoint(struct kl_blob *b) {
@@ -117,7 +117,7 @@ static enum kl_rc find_place(struct kl_blob *b, struct kl_err *err) {
 
 static enum kl_rc check_credentials(const struct kl_blob *b, struct kl_err *err) {
     const struct kl_blob_config *c = &b->c;
-    KL_TRY(check_text("the id of the credentials", c->key_id, KEY_MAX, err));
+    KL_TRY(check_text("the key id or account name", c->key_id, KEY_MAX, err));
     KL_TRY(check_text("the token", c->token, 8000, err));
     KL_TRY(check_text("\"region\"", c->region, 60, err));
     if (c->type == KL_BLOB_GCS) {
@@ -126,7 +126,7 @@ static enum kl_rc check_credentials(const struct kl_blob *b, struct kl_err *err)
     }
     KL_TRY(check_text("the secret key", c->key, KEY_MAX, err));
     bool ok = c->key_id[0] && (c->key[0] || (c->type == KL_BLOB_AZURE && c->token));
-    return ok ? KL_OK : kl_fail(err, KL_E_INVALID_INPUT, "there are no credentials for it");
+    return ok ? KL_OK : kl_fail(err, KL_E_INVALID_INPUT, "the storage has no credentials");
 }
 
 enum kl_rc kl_blob__open_remote(struct kl_blob *b, struct kl_err *err) {

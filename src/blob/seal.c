@@ -60,7 +60,7 @@ enum kl_rc kl_blob_seal(struct kl_slice secret, const char *id, const char *cred
     free(text);
     kl_buf_deinit(&out);
     if (!kept) {
-        return kl_fail(err, ok ? KL_E_NOMEM : KL_E_INTERNAL, "the credentials cannot be encrypted");
+        return kl_fail(err, ok ? KL_E_NOMEM : KL_E_INTERNAL, "cannot encrypt the credentials");
     }
     *ret = kept;
     return KL_OK;
@@ -95,9 +95,7 @@ enum kl_rc kl_blob_unseal(struct kl_slice secret, const char *id, const char *se
     kl_buf_deinit(&raw);
     if (!clear) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS,
-            "the credentials of storage '%s' were encrypted with another secret than "
-            "storage.credentials_secret has now",
-            id);
+            "the credentials of storage \"%s\" were not encrypted with the current storage.credentials_secret", id);
     }
     *ret = clear;
     return KL_OK;

@@ -76,7 +76,7 @@ enum kl_rc kl_blob__say(
     const struct kl_blob *b, const char *doing, const char *object, enum kl_rc rc, struct kl_err *err) {
     static const char *const types[] = {"filesystem", "s3", "gcs", "azure"};
     if (rc != KL_OK && rc != KL_E_END) {
-        kl_err_prefix(err, "storage '%s' (%s, %.120s): cannot %s '%.200s'", b->c.name, types[b->c.type], b->c.base,
+        kl_err_prefix(err, "storage \"%s\" (%s, %.120s): cannot %s \"%.200s\"", b->c.name, types[b->c.type], b->c.base,
             doing, object ? object : "");
     }
     return rc;
@@ -110,13 +110,13 @@ static bool tells_secret(const struct kl_blob *b, const char *text) {
 
 static void hint(const struct kl_blob__answer *a, const char *code, struct kl_err *err) {
     if (strstr(code, "Skewed") || strstr(code, "NotYetValid")) {
-        kl_err_hint(err, "the clock of this machine is wrong: set it");
+        kl_err_hint(err, "The system clock is wrong. Set it to the correct time.");
     } else if (a->status == 401 || a->status == 403) {
-        kl_err_hint(err, "check the storage's credentials and what they may do");
+        kl_err_hint(err, "Check the storage's credentials and their permissions.");
     } else if (a->status / 100 == 3) {
-        kl_err_hint(err, "the bucket is elsewhere: check \"region\" and \"endpoint\" of the storage");
+        kl_err_hint(err, "The bucket is at a different location. Check the storage's \"region\" and \"endpoint\".");
     } else if (strstr(code, "NoSuchBucket") || strstr(code, "ContainerNotFound")) {
-        kl_err_hint(err, "make the bucket first: storages use one that exists");
+        kl_err_hint(err, "Create the bucket first. A storage can only use an existing bucket.");
     }
 }
 
@@ -139,7 +139,7 @@ static enum kl_rc refused(
         code = "";
         line = 0;
     }
-    kl_fail(err, rc, "the store answered %d%s%.60s%s%.*s", a->status, code[0] ? " " : "", code, line ? ": " : "",
+    kl_fail(err, rc, "the store returned status %d%s%.60s%s%.*s", a->status, code[0] ? " " : "", code, line ? ": " : "",
         (int)KL_MIN(line, (size_t)160), text);
     hint(a, code, err);
     return rc;
@@ -163,7 +163,7 @@ static enum kl_rc wait_turn(
         struct kl_err why;
         enum kl_rc rc = kl_blob__check_until(until, &why);
         if (rc != KL_OK) { /* keep the last attempt's error in the message */
-            kl_err_prefix(err, "%s after %u attempts, the last", why.msg, attempt + 1);
+            kl_err_prefix(err, "%s after %u attempts; last error", why.msg, attempt + 1);
             return err->rc = rc;
         }
         struct timespec t = {.tv_nsec = KL_MIN(left, (int64_t)LOOK_MS * 1000000)};
@@ -209,7 +209,7 @@ enum kl_rc kl_blob__send(struct kl_blob *b, struct kl_blob__request *r, struct k
             break;
         }
         if (attempt + 1 >= b->c.attempts) {
-            kl_err_prefix(err, "%u attempts failed, the last", attempt + 1);
+            kl_err_prefix(err, "%u attempts failed; last error", attempt + 1);
             rc = err->rc = KL_E_IO;
             break;
         }

@@ -63,7 +63,7 @@ static enum kl_rc read_token(struct kl_slice json, char **ret, int64_t *ret_life
     *ret = good ? kl_xstrdup(token.ptr) : NULL;
     *ret_life_s = kl_json_int(json, "expires_in", &life_s) ? KL_MAX(life_s, (int64_t)0) : 0;
     kl_arena_deinit(&arena);
-    return good ? KL_OK : kl_fail(err, KL_E_IO, "the token service answered without a token");
+    return good ? KL_OK : kl_fail(err, KL_E_IO, "the token service did not return a token");
 }
 
 /* Requests an access token from the token service, and gets its lifetime in seconds. The caller frees *ret. */
@@ -75,7 +75,7 @@ static enum kl_rc fetch(
     put_statement(b, kl_clock_wall_us() / 1000000, &statement);
     enum kl_rc rc = KL_OK;
     if (!sign_statement(b->c.key, &statement)) {
-        rc = kl_fail(err, KL_E_INVALID_INPUT, "the service account's private_key is no RSA key in PEM");
+        rc = kl_fail(err, KL_E_INVALID_INPUT, "the service account's private_key is not an RSA key in PEM format");
     } else {
         kl_buf_puts(&body, "grant_type=" GRANT "&assertion=");
         kl_buf_slice(&body, kl_buf_view(&statement));
@@ -89,7 +89,7 @@ static enum kl_rc fetch(
         if (rc == KL_OK) {
             rc = read_token(kl_buf_view(&a.text), ret, ret_life_s, err);
         } else {
-            kl_err_prefix(err, "no token for '%.100s'", b->c.key_id);
+            kl_err_prefix(err, "cannot get a token for \"%.100s\"", b->c.key_id);
         }
         kl_blob__answer_deinit(&a);
     }

@@ -31,7 +31,7 @@ static bool try_read(
     bool ok = kl_blob_get(b, path, NULL, &got, until, err) == KL_OK;
     if (ok && !kl_slice_eq(kl_buf_view(&got), content)) {
         ok = false;
-        kl_fail(err, KL_E_IO, "the object has other content than was written");
+        kl_fail(err, KL_E_IO, "the object read back differs from the one written");
     }
     kl_buf_deinit(&got);
     return ok;

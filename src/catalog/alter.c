@@ -38,13 +38,14 @@ static enum kl_rc add_column(struct next_version *n, const struct kl_alter *alte
         return kl_fail(err, KL_E_EXISTS, "Column '%.*s' already exists", KL_FMT(def->name));
     }
     if (def->pk_pos) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "A PRIMARY KEY column cannot be added to an existing table");
+        return kl_fail(err, KL_E_UNSUPPORTED, "cannot add a PRIMARY KEY column to an existing table");
     }
     if (n->n_cols >= KL_ROW_MAX_COLS) {
-        return kl_fail(err, KL_E_EXEC, "A table may have at most %d columns", KL_ROW_MAX_COLS);
+        return kl_fail(err, KL_E_EXEC, "a table can have at most %d columns", KL_ROW_MAX_COLS);
     }
     if (n->spec.next_ordinal == UINT16_MAX) {
-        return kl_fail(err, KL_E_EXEC, "No column position is left: too many columns were added and dropped");
+        return kl_fail(
+            err, KL_E_EXEC, "cannot add a column: too many columns have been added to this table and dropped");
     }
     struct kl_column *c = &n->cols[n->n_cols];
     *c = (struct kl_column){.id = n->spec.next_column_id,
@@ -91,28 +92,28 @@ static enum kl_rc refuse_used(
     const struct next_version *n, const struct kl_column *c, const char *what, struct kl_err *err) {
     const struct kl_table *t = &n->spec;
     if (c->id == t->options.owner_column) {
-        kl_fail(err, KL_E_EXEC, "Column '%s' is the OWNER_COLUMN and cannot %s", c->name, what);
-        kl_err_hint(err, "ALTER TABLE %s.%s SET (OWNER_COLUMN = NULL) first", t->ns, t->name);
+        kl_fail(err, KL_E_EXEC, "column \"%s\" is the OWNER_COLUMN and cannot %s", c->name, what);
+        kl_err_hint(err, "Run ALTER TABLE %s.%s SET (OWNER_COLUMN = NULL) first.", t->ns, t->name);
         return KL_E_EXEC;
     }
     for (size_t i = 0; i < t->n_indexes; i++) {
         const struct kl_index *x = &t->indexes[i];
         if (index_uses(x, c->id)) {
-            kl_fail(err, KL_E_EXEC, "Column '%s' is used by %s '%s' and cannot %s", c->name,
+            kl_fail(err, KL_E_EXEC, "column \"%s\" is used by %s \"%s\" and cannot %s", c->name,
                 x->constraint ? "UNIQUE constraint" : "index", x->name, what);
             if (x->constraint) {
-                kl_err_hint(err, "ALTER TABLE %s.%s DROP CONSTRAINT %s first", t->ns, t->name, x->name);
+                kl_err_hint(err, "Run ALTER TABLE %s.%s DROP CONSTRAINT %s first.", t->ns, t->name, x->name);
             } else {
-                kl_err_hint(err, "DROP INDEX %s.%s first", t->ns, x->name);
+                kl_err_hint(err, "Run DROP INDEX %s.%s first.", t->ns, x->name);
             }
             return KL_E_EXEC;
         }
     }
     for (size_t i = 0; i < t->n_checks; i++) {
         if (kl_catalog__check_uses(t->checks[i].expr, kl_slice_str(c->name))) {
-            kl_fail(err, KL_E_EXEC, "Column '%s' is used by CHECK constraint '%s' and cannot %s", c->name,
+            kl_fail(err, KL_E_EXEC, "column \"%s\" is used by CHECK constraint \"%s\" and cannot %s", c->name,
                 t->checks[i].name, what);
-            kl_err_hint(err, "ALTER TABLE %s.%s DROP CONSTRAINT %s first", t->ns, t->name, t->checks[i].name);
+            kl_err_hint(err, "Run ALTER TABLE %s.%s DROP CONSTRAINT %s first.", t->ns, t->name, t->checks[i].name);
             return KL_E_EXEC;
         }
     }
@@ -144,10 +145,10 @@ static enum kl_rc drop_column(struct next_version *n, const struct kl_alter *alt
     int i;
     KL_TRY(find_user_column(n, "drop", alter->column, &i, err));
     if (n->cols[i].pk_pos) {
-        return kl_fail(err, KL_E_EXEC, "Column '%s' is a PRIMARY KEY and cannot be dropped", n->cols[i].name);
+        return kl_fail(err, KL_E_EXEC, "column \"%s\" is a PRIMARY KEY and cannot be dropped", n->cols[i].name);
     }
     if (n->n_cols == 1) {
-        return kl_fail(err, KL_E_EXEC, "Column '%s' is the last column and cannot be dropped", n->cols[i].name);
+        return kl_fail(err, KL_E_EXEC, "column \"%s\" is the last column and cannot be dropped", n->cols[i].name);
     }
     KL_TRY(drop_users(n, &n->cols[i], err));
     KL_TRY(refuse_used(n, &n->cols[i], "be dropped", err));
@@ -223,8 +224,8 @@ bool kl_default_fits(enum kl_default_kind kind, struct kl_type t) {
 static enum kl_rc fit_default(struct next_version *n, struct kl_column *c, struct kl_type type,
     const struct kl_default *def, struct kl_err *err) {
     if (!kl_default_fits(def->kind, type)) {
-        kl_fail(err, KL_E_TYPE, "The default of column '%s' does not fit its new type", c->name);
-        kl_err_hint(err, "ALTER COLUMN %s DROP DEFAULT first", c->name);
+        kl_fail(err, KL_E_TYPE, "the default of column \"%s\" is incompatible with the column's type", c->name);
+        kl_err_hint(err, "Run ALTER COLUMN %s DROP DEFAULT first.", c->name);
         return KL_E_TYPE;
     }
     struct kl_column_def d = {.name = kl_slice_str(c->name), .type = type, .declared = c->declared, .def = *def};
@@ -236,7 +237,7 @@ static enum kl_rc make_nullable(struct next_version *n, struct kl_column *c, boo
         return kl_fail(err, KL_E_EXEC, "Column '%s' is a PRIMARY KEY and cannot be nullable", c->name);
     }
     if (!nullable && c->id == n->spec.options.owner_column && n->spec.options.on_erase == KL_ON_ERASE_SET_NULL) {
-        return kl_fail(err, KL_E_EXEC, "Column '%s' has ON_ERASE = 'SET NULL' and cannot be NOT NULL", c->name);
+        return kl_fail(err, KL_E_EXEC, "column \"%s\" has ON_ERASE = 'SET NULL' and cannot be NOT NULL", c->name);
     }
     n->changed |= c->nullable != nullable;
     c->nullable = nullable;
@@ -246,10 +247,10 @@ static enum kl_rc make_nullable(struct next_version *n, struct kl_column *c, boo
 /* Changes a column's base type, and casts its default and its `missing` value to the new type. */
 static enum kl_rc cast_column(struct next_version *n, struct kl_column *c, struct kl_type type, struct kl_err *err) {
     if (c->pk_pos) {
-        return kl_fail(err, KL_E_EXEC, "Column '%s' is a PRIMARY KEY and its type cannot change", c->name);
+        return kl_fail(err, KL_E_EXEC, "column \"%s\" is a PRIMARY KEY and its type cannot change", c->name);
     }
     if (c->type.id == KL_T_FILE || type.id == KL_T_FILE) { /* the lifetime of a file is tied to its FILE column */
-        kl_fail(err, KL_E_EXEC, "Column '%s' cannot change its type %s FILE", c->name,
+        kl_fail(err, KL_E_EXEC, "column \"%s\" cannot change its type %s FILE", c->name,
             type.id == KL_T_FILE ? "to" : "from");
         kl_err_hint(err, "Add another column, and fill it with an UPDATE.");
         return KL_E_EXEC;
@@ -259,7 +260,7 @@ static enum kl_rc cast_column(struct next_version *n, struct kl_column *c, struc
     struct kl_default def = c->def;
     enum kl_rc rc = kl_val_cast(&missing, type, KL_CAST_EXPLICIT, n->arena, &c->missing, err);
     if (rc != KL_OK) {
-        kl_err_prefix(err, "Column '%s' of rows from before it was added", c->name);
+        kl_err_prefix(err, "value of column \"%s\" in rows that predate the column", c->name);
         return rc;
     }
     KL_TRY(fit_default(n, c, type, &def, err));
@@ -295,9 +296,11 @@ static enum kl_rc renew_enum(struct next_version *n, const struct kl_alter *alte
             continue;
         }
         if (kl_catalog__renamed_label(was, is) >= 0) {
-            KL_TRY(c->pk_pos ? kl_fail(err, KL_E_EXEC, "Column '%s' is a PRIMARY KEY and cannot have a label renamed",
-                                   c->name)
-                             : refuse_used(n, c, "have a label renamed", err));
+            if (c->pk_pos) {
+                return kl_fail(
+                    err, KL_E_EXEC, "column \"%s\" is a PRIMARY KEY and cannot have a label renamed", c->name);
+            }
+            KL_TRY(refuse_used(n, c, "have a label renamed", err));
             KL_TRY(kl_catalog__refuse_in_foreign_key(&n->spec, c, "have a label renamed", err));
         }
         kl_catalog__follow_label(was, is, &c->missing);
@@ -468,7 +471,7 @@ static enum kl_rc set_comment(struct next_version *n, const struct kl_alter *alt
     const char **at = &n->spec.comment;
     if (alter->comment.len > KL_CATALOG_COMMENT_MAX ||
         (alter->comment.len && memchr(alter->comment.ptr, 0, alter->comment.len))) {
-        return kl_fail(err, KL_E_TOO_LARGE, "A comment may have at most %u bytes", KL_CATALOG_COMMENT_MAX);
+        return kl_fail(err, KL_E_TOO_LARGE, "a comment can have at most %u bytes", KL_CATALOG_COMMENT_MAX);
     }
     if (alter->column.len) {
         int i;
@@ -589,8 +592,8 @@ static enum kl_rc start(struct next_version *n, const struct kl_table *t, struct
 static enum kl_rc finish(struct kl_catalog *c, struct next_version *n, int64_t now_us, struct kl_err *err) {
     struct kl_table *spec = &n->spec;
     if (!n->same_version && spec->n_versions >= KL_TABLE_VERSIONS_MAX) {
-        return kl_fail(
-            err, KL_E_EXEC, "Table %s.%s already has %d schema versions", spec->ns, spec->name, KL_TABLE_VERSIONS_MAX);
+        return kl_fail(err, KL_E_EXEC, "table %s.%s has reached the limit of %d schema versions", spec->ns, spec->name,
+            KL_TABLE_VERSIONS_MAX);
     }
     struct kl_table_version *versions = KL_ARENA_ARRAY(n->arena, struct kl_table_version, spec->n_versions + 1);
     if (!versions) {
@@ -614,8 +617,8 @@ enum kl_rc kl_cat_alter_table(struct kl_catalog *c, struct kl_slice ns, struct k
     struct kl_table *t;
     KL_TRY(kl_catalog__find_table(c, "alter", ns, name, &t, err));
     if (t->type == KL_TABLE_VIEW && alter->op != KL_ALTER_COMMENT && alter->op != KL_ALTER_RENAME_TABLE) {
-        return kl_fail(
-            err, KL_E_INVALID_SQL, "'%s.%s' is a view: change it with CREATE OR REPLACE VIEW", t->ns, t->name);
+        return kl_fail(err, KL_E_INVALID_SQL, "\"%s.%s\" is a view and can only be changed with CREATE OR REPLACE VIEW",
+            t->ns, t->name);
     }
     struct kl_arena arena;
     kl_arena_init(&arena, KL_CATALOG_RECORD_MAX * 4);

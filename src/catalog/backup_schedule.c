@@ -85,7 +85,7 @@ enum kl_rc kl_backup_schedule_decode(struct kl_slice name, struct kl_slice recor
     if (s.name.ptr == NULL || r.failed || r.ptr != r.end || record.len > RECORD_BYTES || format != FORMAT ||
         s.every_us < KL_BACKUP_EVERY_MIN_US || s.every_us > KL_BACKUP_EVERY_MAX_US ||
         kl_name_check("backup schedule", name, NULL) != KL_OK) {
-        return kl_fail(err, KL_E_CORRUPT, "the record of backup schedule '%.*s' is damaged", KL_FMT(name));
+        return kl_fail(err, KL_E_CORRUPT, "the record of backup schedule \"%.*s\" is corrupt", KL_FMT(name));
     }
     *ret = s;
     return KL_OK;
@@ -101,7 +101,7 @@ enum kl_rc kl_backup_schedule_get(struct kl_batch *batch, struct kl_slice name, 
     if (rc == KL_OK) {
         rc = kl_backup_schedule_decode(name, kl_buf_view(&record), arena, ret, err);
     } else if (rc == KL_E_NOT_FOUND) {
-        kl_fail(err, rc, "Backup schedule '%.*s' does not exist", KL_FMT(name));
+        kl_fail(err, rc, "backup schedule \"%.*s\" does not exist", KL_FMT(name));
     }
     kl_buf_deinit(&record);
     return rc;
@@ -136,7 +136,7 @@ enum kl_rc kl_backup_schedules_each(struct kl_store *store, struct kl_snapshot *
             s = (struct kl_backup_schedule){.name = kl_arena_dup(arena, name),
                 .paused = true,
                 .failures = 1,
-                .error = KL_S("its record is damaged; drop it, and create it again")};
+                .error = KL_S("the schedule's record is corrupt; drop the schedule and create it again")};
             rc = KL_OK;
         }
         rc = rc == KL_OK ? visit(ctx, &s, err) : rc;

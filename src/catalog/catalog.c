@@ -26,7 +26,7 @@ static enum kl_rc check_empty(struct kl_batch *b, struct kl_err *err) {
     kl_iter_seek_first(it);
     enum kl_rc rc = KL_OK;
     if (kl_iter_valid(it)) {
-        rc = kl_fail(err, KL_E_CORRUPT, "The data directory has metadata but no identity record");
+        rc = kl_fail(err, KL_E_CORRUPT, "the data directory has metadata but no identity record");
     }
     return kl_iter_end(it, rc, err);
 }
@@ -46,7 +46,7 @@ enum kl_rc kl_catalog_init_store(struct kl_batch *b, unsigned user_shards, struc
     KL_TRY(check_empty(b, err));
     if (user_shards > KL_CATALOG_USER_SHARDS_MAX) {
         return kl_fail(
-            err, KL_E_INVALID_INPUT, "The number of user shards must be at most %d", KL_CATALOG_USER_SHARDS_MAX);
+            err, KL_E_INVALID_INPUT, "the number of user shards must be at most %d", KL_CATALOG_USER_SHARDS_MAX);
     }
     kl_buf_init(&rec, KL_CATALOG_RECORD_MAX);
     id.user_shards = (uint16_t)(user_shards ? user_shards : KL_CATALOG_USER_SHARDS_DEFAULT);
@@ -67,7 +67,7 @@ static enum kl_rc load_identity(struct kl_store *s, struct kl_catalog__identity 
     kl_catalog__key(&key, KL_META_IDENTITY, KL_SLICE_NONE);
     enum kl_rc rc = kl_store_get(s, NULL, KL_CF_META, kl_catalog__key_view(&key), &pinned, err);
     if (rc == KL_E_NOT_FOUND) {
-        return kl_fail(err, KL_E_CORRUPT, "The data directory has no identity record");
+        return kl_fail(err, KL_E_CORRUPT, "the data directory has no identity record");
     }
     if (rc == KL_OK) {
         rc = kl_catalog__identity_decode(pinned.value, ret, err);
@@ -101,14 +101,14 @@ static enum kl_rc load_table(struct kl_cat *cat, struct kl_slice id_be, struct k
     kl_reader_init(&r, id_be);
     uint32_t id = kl_read_be32(&r);
     if (r.failed || r.ptr != r.end || id == 0 || id >= KL_SYS_TABLE_BASE) {
-        return kl_fail(err, KL_E_CORRUPT, "A table key of the catalog is damaged");
+        return kl_fail(err, KL_E_CORRUPT, "the key of a table record in the catalog is corrupt");
     }
     struct kl_table *t;
     KL_TRY(kl_catalog__table_decode(id, rec, &t, err));
     if (t->type == KL_TABLE_SYSTEM || !kl_cat_namespace(cat, kl_slice_str(t->ns)) ||
         kl_namespace_is_system(kl_slice_str(t->ns)) || kl_cat_table(cat, kl_slice_str(t->ns), kl_slice_str(t->name))) {
-        enum kl_rc rc =
-            kl_fail(err, KL_E_CORRUPT, "The catalog record of table %u (%s.%s) contradicts others", id, t->ns, t->name);
+        enum kl_rc rc = kl_fail(err, KL_E_CORRUPT,
+            "the catalog record of table %u (%s.%s) is inconsistent with other records", id, t->ns, t->name);
         kl_table_unref(t);
         return rc;
     }
@@ -121,7 +121,7 @@ static enum kl_rc load_topic(struct kl_cat *cat, struct kl_slice id_be, struct k
     kl_reader_init(&r, id_be);
     uint32_t id = kl_read_be32(&r);
     if (r.failed || r.ptr != r.end || id == 0) {
-        return kl_fail(err, KL_E_CORRUPT, "A topic key of the catalog is damaged");
+        return kl_fail(err, KL_E_CORRUPT, "the key of a topic record in the catalog is corrupt");
     }
     struct kl_topic *t;
     KL_TRY(kl_catalog__topic_decode(id, rec, &t, err));
@@ -247,7 +247,7 @@ struct kl_table *kl_catalog_table(struct kl_catalog *c, uint32_t id) {
 enum kl_rc kl_catalog_begin(struct kl_catalog *c, struct kl_batch *batch, struct kl_err *err) {
     KL_ASSERT(!c->changing && !c->draft);
     if (kl_store_failed(c->store)) {
-        return kl_fail(err, KL_E_IO, "The store has failed and accepts no changes until the server restarts");
+        return kl_fail(err, KL_E_IO, "the store has failed and accepts no changes until the server restarts");
     }
     c->changing = true;
     c->batch = batch;

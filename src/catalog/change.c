@@ -38,7 +38,7 @@ enum kl_rc kl_cat_create_namespace(struct kl_catalog *c, struct kl_slice name, i
 enum kl_rc kl_catalog__find_namespace(
     struct kl_catalog *c, struct kl_slice name, const struct kl_namespace **ret, struct kl_err *err) {
     if (kl_namespace_is_system(name)) {
-        return kl_fail(err, KL_E_EXEC, "Namespace '%.*s' is reserved and cannot be changed", KL_FMT(name));
+        return kl_fail(err, KL_E_EXEC, "namespace \"%.*s\" is reserved and cannot be changed", KL_FMT(name));
     }
     *ret = kl_cat_namespace(kl_catalog__base(c), name);
     return *ret ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "Not found: Namespace '%.*s' not found", KL_FMT(name));
@@ -86,14 +86,15 @@ enum kl_rc kl_cat_set_namespace_options(
     const struct kl_namespace *old;
     KL_TRY(kl_catalog__find_namespace(c, name, &old, err));
     if (!kl_json_is_document(json)) {
-        return kl_fail(err, KL_E_INVALID_SQL, "Namespace options must be a JSON object");
+        return kl_fail(err, KL_E_INVALID_SQL, "namespace options must be a JSON object");
     }
     struct kl_buf text;
     kl_buf_init(&text, KL_CATALOG_NS_OPTIONS_MAX);
     merge_options(kl_slice_str(old->options_json), json, &text);
     if (text.failed) {
         kl_buf_deinit(&text);
-        return kl_fail(err, KL_E_TOO_LARGE, "Namespace options are larger than %u bytes", KL_CATALOG_NS_OPTIONS_MAX);
+        return kl_fail(
+            err, KL_E_TOO_LARGE, "namespace options exceed the limit of %u bytes", KL_CATALOG_NS_OPTIONS_MAX);
     }
     kl_catalog__store_namespace(
         c, kl_catalog__ns_with_enums(
@@ -175,19 +176,26 @@ struct kl_table kl_catalog__spec(const struct kl_table *t) {
 
 /* Rejects table features that a record in KL_FORMAT_FIRST cannot represent. */
 static enum kl_rc check_first_format(const struct kl_table *t, struct kl_err *err) {
-    const char *what = t->n_foreign_keys > 0 || t->n_children > 0 ? "A foreign key"
-                       : t->has_pk_name                           ? "A named primary key"
-                                                                  : NULL;
+    if (t->n_foreign_keys > 0 || t->n_children > 0) {
+        return kl_format_need(KL_FORMAT_POSTGRES, "a foreign key", err);
+    }
+    if (t->has_pk_name) {
+        return kl_format_need(KL_FORMAT_POSTGRES, "a named primary key", err);
+    }
     for (const struct kl_table_version *v = t->versions; v < t->versions + t->n_versions; v++) {
-        for (const struct kl_column *c = v->cols; c < v->cols + v->n_cols && what == NULL; c++) {
-            what = c->def.kind == KL_DEFAULT_SEQUENCE ? "A SERIAL or IDENTITY column"
-                   : c->declared.enum_type != NULL    ? "An enum"
-                   : c->declared.has_modifier         ? "A type with a length or precision"
-                                                      : NULL;
+        for (const struct kl_column *c = v->cols; c < v->cols + v->n_cols; c++) {
+            if (c->def.kind == KL_DEFAULT_SEQUENCE) {
+                return kl_format_need(KL_FORMAT_POSTGRES, "a SERIAL or IDENTITY column", err);
+            }
+            if (c->declared.enum_type != NULL) {
+                return kl_format_need(KL_FORMAT_POSTGRES, "an enum", err);
+            }
+            if (c->declared.has_modifier) {
+                return kl_format_need(KL_FORMAT_POSTGRES, "a type with a length or precision", err);
+            }
         }
     }
-    return what != NULL ? kl_format_need(KL_FORMAT_POSTGRES, what, err)
-                        : kl_catalog__check_spelling(kl_slice_str(t->name), err);
+    return kl_catalog__check_spelling(kl_slice_str(t->name), err);
 }
 
 enum kl_rc kl_catalog__store_spec(struct kl_catalog *c, const struct kl_table *spec, struct kl_err *err) {
@@ -230,7 +238,7 @@ enum kl_rc kl_catalog__default_fit(
     enum kl_rc rc = kl_val_cast(&def->def.value, def->type, KL_CAST_ASSIGN, arena, &ret->value, err);
     rc = rc == KL_OK && def->declared.enum_type ? kl_declared_fit(&def->declared, &ret->value, err) : rc;
     if (rc != KL_OK) {
-        kl_err_prefix(err, "Default of column '%.*s'", KL_FMT(def->name));
+        kl_err_prefix(err, "default of column \"%.*s\"", KL_FMT(def->name));
     }
     return rc;
 }
@@ -244,13 +252,14 @@ static enum kl_rc check_primary_key(const struct kl_table_def *def, struct kl_er
             continue;
         }
         if (c->pk_pos > KL_PK_COLS_MAX) {
-            return kl_fail(err, KL_E_INVALID_SQL, "A PRIMARY KEY may have at most %d columns", KL_PK_COLS_MAX);
+            return kl_fail(err, KL_E_INVALID_SQL, "a PRIMARY KEY can have at most %d columns", KL_PK_COLS_MAX);
         }
         if (!kl_type_ops(c->type.id)->is_key) {
             struct kl_buf type = {0};
             kl_type_sql_name(c->type, &type);
-            enum kl_rc rc = kl_fail(err, KL_E_INVALID_SQL, "Column '%.*s' of type %.*s cannot be part of a PRIMARY KEY",
-                KL_FMT(c->name), (int)type.len, type.data);
+            enum kl_rc rc =
+                kl_fail(err, KL_E_INVALID_SQL, "column \"%.*s\" of type %.*s cannot be part of a PRIMARY KEY",
+                    KL_FMT(c->name), (int)type.len, type.data);
             kl_buf_deinit(&type);
             return rc;
         }
@@ -267,7 +276,7 @@ static enum kl_rc check_columns(const struct kl_table_def *def, struct kl_err *e
         return kl_fail(err, KL_E_INVALID_SQL, "Table must have at least one column");
     }
     if (def->n_cols > KL_ROW_MAX_COLS) {
-        return kl_fail(err, KL_E_INVALID_SQL, "A table may have at most %d columns", KL_ROW_MAX_COLS);
+        return kl_fail(err, KL_E_INVALID_SQL, "a table can have at most %d columns", KL_ROW_MAX_COLS);
     }
     for (size_t i = 0; i < def->n_cols; i++) {
         KL_TRY(kl_name_check("column", def->cols[i].name, err));
@@ -341,7 +350,7 @@ static enum kl_rc check_table(struct kl_catalog *c, const struct kl_table_def *d
 }
 
 enum kl_rc kl_catalog__too_large(struct kl_err *err) {
-    return kl_fail(err, KL_E_TOO_LARGE, "The table definition is too large");
+    return kl_fail(err, KL_E_TOO_LARGE, "the table definition is too large");
 }
 
 const char *kl_catalog__text(struct kl_arena *arena, struct kl_slice s) { return kl_arena_dup(arena, s).ptr; }
@@ -430,7 +439,8 @@ enum kl_rc kl_catalog__set_owner(
     }
     if (spec->type != KL_TABLE_SHARED) {
         kl_fail(err, KL_E_INVALID_SQL, "OWNER_COLUMN is only supported for SHARED tables");
-        kl_err_hint(err, "Rows of USER and STREAM tables are those of who wrote them, and go with that user.");
+        kl_err_hint(
+            err, "Rows of USER and STREAM tables belong to the user who wrote them, and are erased with that user.");
         return KL_E_INVALID_SQL;
     }
     while (c < cols + n_cols && !kl_name_same(name, kl_slice_str(c->name))) {
@@ -438,14 +448,14 @@ enum kl_rc kl_catalog__set_owner(
     }
     if (c == cols + n_cols) {
         return kl_fail(
-            err, KL_E_NOT_FOUND, "OWNER_COLUMN: column '%.*s' does not exist", KL_FMT(kl_slice_head(name, 64)));
+            err, KL_E_NOT_FOUND, "OWNER_COLUMN: column \"%.*s\" does not exist", KL_FMT(kl_slice_head(name, 64)));
     }
     if (c->type.id != KL_T_TEXT && c->type.id != KL_T_UUID) {
-        return kl_fail(err, KL_E_TYPE, "OWNER_COLUMN '%s' holds the names of users: it must be TEXT or UUID", c->name);
+        return kl_fail(err, KL_E_TYPE, "OWNER_COLUMN \"%s\" must be TEXT or UUID, because it holds user IDs", c->name);
     }
     if (o->on_erase == KL_ON_ERASE_SET_NULL && !c->nullable) {
         return kl_fail(
-            err, KL_E_INVALID_SQL, "ON_ERASE = 'SET NULL' needs a column that can be NULL, and '%s' cannot", c->name);
+            err, KL_E_INVALID_SQL, "ON_ERASE = 'SET NULL' requires a nullable column, but \"%s\" is NOT NULL", c->name);
     }
     o->owner_column = c->id;
     return KL_OK;

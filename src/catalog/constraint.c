@@ -92,10 +92,10 @@ enum kl_rc kl_catalog__name_key(
 enum kl_rc kl_catalog__room(
     struct kl_table *spec, size_t indexes, size_t checks, struct kl_arena *arena, struct kl_err *err) {
     if (spec->n_indexes + indexes > KL_INDEXES_MAX) {
-        return kl_fail(err, KL_E_EXEC, "A table may have at most %d indexes", KL_INDEXES_MAX);
+        return kl_fail(err, KL_E_EXEC, "a table can have at most %d indexes", KL_INDEXES_MAX);
     }
     if (spec->n_checks + checks > KL_CATALOG_CHECKS_MAX) {
-        return kl_fail(err, KL_E_EXEC, "A table may have at most %d CHECK constraints", KL_CATALOG_CHECKS_MAX);
+        return kl_fail(err, KL_E_EXEC, "a table can have at most %d CHECK constraints", KL_CATALOG_CHECKS_MAX);
     }
     struct kl_index *x = KL_ARENA_ARRAY(arena, struct kl_index, spec->n_indexes + indexes + 1);
     struct kl_check *k = KL_ARENA_ARRAY(arena, struct kl_check, spec->n_checks + checks + 1);
@@ -123,14 +123,16 @@ static const struct kl_column *find_column(const struct kl_column *cols, size_t 
 /* Checks that the column's type suits the index method, and that the index does not already contain the column. */
 static enum kl_rc index_column(const struct kl_index *x, const struct kl_column *c, struct kl_err *err) {
     if (x->method == KL_INDEX_TEXT && c->type.id != KL_T_TEXT) {
-        return kl_fail(err, KL_E_INVALID_SQL, "Column '%s' is no TEXT: a text index has the words of texts", c->name);
+        return kl_fail(
+            err, KL_E_INVALID_SQL, "a text index requires a TEXT column, but column \"%s\" has another type", c->name);
     }
     if (x->method == KL_INDEX_HNSW && c->type.id != KL_T_EMBEDDING) {
-        return kl_fail(err, KL_E_INVALID_SQL, "Column '%s' is no EMBEDDING: a vector index has embeddings", c->name);
+        return kl_fail(err, KL_E_INVALID_SQL,
+            "a vector index requires an EMBEDDING column, but column \"%s\" has another type", c->name);
     }
     for (size_t i = 0; i < x->n_cols; i++) {
         if (x->column_ids[i] == c->id) {
-            return kl_fail(err, KL_E_INVALID_SQL, "Column '%s' appears twice in one index", c->name);
+            return kl_fail(err, KL_E_INVALID_SQL, "column \"%s\" appears twice in one index", c->name);
         }
     }
     if (x->method == KL_INDEX_HNSW || kl_type_ops(c->type.id)->is_key) {
@@ -139,7 +141,7 @@ static enum kl_rc index_column(const struct kl_index *x, const struct kl_column 
     struct kl_buf type = {0};
     kl_type_sql_name(c->type, &type);
     enum kl_rc rc = kl_fail(
-        err, KL_E_INVALID_SQL, "Column '%s' of type %.*s cannot be indexed", c->name, KL_FMT(kl_buf_view(&type)));
+        err, KL_E_INVALID_SQL, "column \"%s\" of type %.*s cannot be indexed", c->name, KL_FMT(kl_buf_view(&type)));
     kl_buf_deinit(&type);
     return rc;
 }
@@ -149,7 +151,7 @@ static enum kl_rc index_column(const struct kl_index *x, const struct kl_column 
 static enum kl_rc fill_columns(struct kl_index *x, const struct kl_column *cols, size_t n_cols,
     const struct kl_index_def *def, struct kl_buf *ret_joined, struct kl_err *err) {
     if (def->n_cols == 0 || def->n_cols > KL_INDEX_COLS_MAX) {
-        return kl_fail(err, KL_E_INVALID_SQL, "An index has 1 to %d columns", KL_INDEX_COLS_MAX);
+        return kl_fail(err, KL_E_INVALID_SQL, "an index must have 1 to %d columns", KL_INDEX_COLS_MAX);
     }
     for (size_t i = 0; i < def->n_cols; i++) {
         const struct kl_column *c = find_column(cols, n_cols, def->cols[i]);
@@ -184,8 +186,9 @@ static enum kl_rc name_index(struct kl_catalog *c, const struct kl_table *spec, 
 enum kl_rc kl_catalog__add_index(struct kl_catalog *c, struct kl_table *spec, const struct kl_column *cols,
     size_t n_cols, const struct kl_index_def *def, struct kl_arena *arena, struct kl_err *err) {
     if (spec->type != KL_TABLE_USER && spec->type != KL_TABLE_SHARED) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "%s are only supported for USER and SHARED tables, '%s.%s' is a %s%s",
-            def->constraint ? "UNIQUE constraints" : "Indexes", spec->ns, spec->name, kl_table_type_name(spec->type),
+        return kl_fail(err, KL_E_UNSUPPORTED,
+            "%s are only supported for USER and SHARED tables, but \"%s.%s\" is a %s%s",
+            def->constraint ? "UNIQUE constraints" : "indexes", spec->ns, spec->name, kl_table_type_name(spec->type),
             spec->type == KL_TABLE_VIEW ? "" : " table");
     }
     struct kl_index x = {.unique = def->unique,
@@ -242,7 +245,7 @@ static enum kl_rc open_index(struct kl_catalog *c, uint32_t table_id, uint32_t i
     const struct kl_table *t = kl_cat_table_by_id(kl_catalog__base(c), table_id);
     const struct kl_index *x = t ? kl_table_index(t, index_id) : NULL;
     if (!x) {
-        return kl_fail(err, KL_E_NOT_FOUND, "Not found: the index does not exist any more");
+        return kl_fail(err, KL_E_NOT_FOUND, "Not found: the index no longer exists");
     }
     *ret_spec = kl_catalog__spec(t);
     *ret_at = (size_t)(x - t->indexes);
@@ -285,7 +288,7 @@ enum kl_rc kl_catalog__add_check(struct kl_catalog *c, struct kl_table *spec, co
     struct kl_check k = {0};
     if (def->expr.len == 0 || def->expr.len > KL_CATALOG_CHECK_MAX) {
         return kl_fail(
-            err, KL_E_TOO_LARGE, "The condition of a CHECK constraint may have at most %u bytes", KL_CATALOG_CHECK_MAX);
+            err, KL_E_TOO_LARGE, "the condition of a CHECK constraint can have at most %u bytes", KL_CATALOG_CHECK_MAX);
     }
     if (def->name.len == 0) {
         k.name = kl_catalog__make_name(kl_catalog__base(c), spec, KL_SLICE_NONE, "check", arena);
@@ -432,9 +435,9 @@ enum kl_rc kl_catalog__refuse_in_filter(
         for (size_t k = 0; k < topic->n_sources; k++) {
             const struct kl_topic_source *s = &topic->sources[k];
             if (s->table_id == t->id && s->filter && kl_catalog__check_uses(s->filter, column)) {
-                kl_fail(err, KL_E_EXEC, "Column '%.*s' is used by a source of topic '%.*s' and cannot %s",
+                kl_fail(err, KL_E_EXEC, "column \"%.*s\" is used by a source of topic \"%.*s\" and cannot %s",
                     KL_FMT(column), KL_FMT(topic->qualified), what);
-                kl_err_hint(err, "ALTER TOPIC %.*s DROP SOURCE %s.%s ON %s first", KL_FMT(topic->qualified), t->ns,
+                kl_err_hint(err, "Run ALTER TOPIC %.*s DROP SOURCE %s.%s ON %s first.", KL_FMT(topic->qualified), t->ns,
                     t->name, kl_change_op_name(s->op));
                 return KL_E_EXEC;
             }

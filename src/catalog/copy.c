@@ -58,7 +58,7 @@ enum kl_rc kl_cat_copy_namespace(
     struct kl_catalog *c, struct kl_slice name, struct kl_slice record, struct kl_err *err) {
     struct kl_catalog__ns *ns;
     if (kl_namespace_is_system(name)) {
-        return kl_fail(err, KL_E_CORRUPT, "Namespace '%.*s' is the system's", KL_FMT(name));
+        return kl_fail(err, KL_E_CORRUPT, "cannot restore system namespace \"%.*s\"", KL_FMT(name));
     }
     const struct kl_namespace *old = kl_cat_namespace(kl_catalog__base(c), name);
     if (old == NULL) {
@@ -90,7 +90,8 @@ static enum kl_rc check_names(struct kl_catalog *c, const struct kl_table *t, st
         taken = taken || kl_catalog__name_taken(cat, NULL, ns, kl_slice_str(t->indexes[i].name));
     }
     if (taken) {
-        return kl_fail(err, KL_E_EXISTS, "Already exists: %s.%s or one of its indexes", t->ns, t->name);
+        return kl_fail(err, KL_E_EXISTS, "Already exists: the name of table %s.%s or of one of its indexes is taken",
+            t->ns, t->name);
     }
     if (t->options.storage_id[0] != '\0' && kl_cat_storage(cat, kl_slice_str(t->options.storage_id)) == NULL) {
         return kl_fail(err, KL_E_NOT_FOUND, "Storage '%s' does not exist", t->options.storage_id);
@@ -174,8 +175,10 @@ static enum kl_rc put_copy(struct kl_catalog *c, struct kl_topic *t, struct kl_r
     }
     spec.sources = sources;
     spec.ns = kl_cat_namespace(kl_catalog__base(c), ns)->name;
-    KL_TRY(names->failed ? kl_fail(err, KL_E_CORRUPT, "The definition of topic %s is damaged", t->qualified.ptr)
-                         : kl_cat_take_ids(c, 1, &spec.id, err));
+    if (names->failed) {
+        return kl_fail(err, KL_E_CORRUPT, "the definition of topic %s is corrupt", t->qualified.ptr);
+    }
+    KL_TRY(kl_cat_take_ids(c, 1, &spec.id, err));
     return kl_catalog__store_topic(c, &spec, err);
 }
 

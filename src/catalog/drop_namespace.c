@@ -28,7 +28,7 @@ enum kl_rc kl_cat_drop_namespace(struct kl_catalog *c, struct kl_slice name, str
     /* Use the stored spelling, from the key's copy, because dropping the first table can free `ns`. */
     name = kl_slice_from(kl_catalog__key_view(&key), 1);
     if (kl_slice_eq(name, KL_S("default")) || kl_slice_eq(name, KL_S("dba"))) {
-        return kl_fail(err, KL_E_EXEC, "Namespace '%.*s' is reserved and cannot be dropped", KL_FMT(name));
+        return kl_fail(err, KL_E_EXEC, "namespace \"%.*s\" is reserved and cannot be dropped", KL_FMT(name));
     }
     KL_TRY(kl_cat_empty_namespace(c, name, err));
     kl_batch_del(c->batch, KL_CF_META, kl_catalog__key_view(&key));

@@ -20,8 +20,9 @@ enum kl_rc kl_cat_check_enums(const struct kl_cat *cat, struct kl_err *err) {
         for (size_t k = 0; k < t->n_cols; k++) {
             const struct kl_enum *e = t->cols[k].declared.enum_type;
             if (!kl_catalog__enum_is_current(cat, e)) {
-                return kl_fail(err, KL_E_CONFLICT, "type %s.%s has changed, and column %s of table %s has it as it was",
-                    e->ns, e->name, t->cols[k].name, t->qualified.ptr);
+                return kl_fail(err, KL_E_CONFLICT,
+                    "type %s.%s has changed, but column %s of table %s still uses its old definition", e->ns, e->name,
+                    t->cols[k].name, t->qualified.ptr);
             }
         }
     }
@@ -35,14 +36,16 @@ static enum kl_rc store_list(
     struct kl_catalog *c, const struct kl_namespace *ns, const struct kl_enum *all, size_t n, struct kl_err *err) {
     struct kl_enums *list = NULL;
     struct kl_buf record;
-    KL_TRY(n > 0 ? kl_format_need(KL_FORMAT_POSTGRES, "An enum", err) : KL_OK);
+    if (n > 0) {
+        KL_TRY(kl_format_need(KL_FORMAT_POSTGRES, "an enum", err));
+    }
     kl_buf_init(&record, KL_CATALOG_RECORD_MAX / 4);
     kl_catalog__enums_encode(&record, all, n);
     bool fits = !record.failed && (n == 0 || kl_catalog__enums_decode(kl_buf_view(&record), &list) == KL_OK);
     kl_buf_deinit(&record);
     if (!fits || n > KL_ENUMS_MAX) {
-        return kl_fail(err, KL_E_TOO_LARGE, "A namespace may have at most %d types, of %u MiB together", KL_ENUMS_MAX,
-            KL_CATALOG_RECORD_MAX >> 22);
+        return kl_fail(err, KL_E_TOO_LARGE, "a namespace can have at most %d types, with a total size of %u MiB",
+            KL_ENUMS_MAX, KL_CATALOG_RECORD_MAX >> 22);
     }
     struct kl_catalog__ns *next =
         kl_catalog__ns_new(kl_slice_str(ns->name), kl_slice_str(ns->options_json), ns->created_us, ns->n_tables);
@@ -113,7 +116,8 @@ static enum kl_rc drop_columns(
                 kl_fail(err, KL_E_EXEC,
                     "cannot drop type %s because other objects depend on it: column %s of table %s has this type",
                     e->name, t->cols[col].name, t->qualified.ptr);
-                kl_err_hint(err, "Give the column another type first; DROP TYPE .. CASCADE drops it with its values.");
+                kl_err_hint(err,
+                    "Change the column's type first, or use DROP TYPE ... CASCADE to drop the column and its values.");
                 return KL_E_EXEC;
             }
             const struct kl_alter drop = {.op = KL_ALTER_DROP, .column = kl_slice_str(t->cols[col].name)};
@@ -178,7 +182,7 @@ static enum kl_rc find_label(const struct kl_enum *e, const char *label, size_t 
 static enum kl_rc insert_label(struct kl_enum *e, size_t at, const char *label, struct kl_err *err) {
     KL_TRY(check_new_label(e, label, err));
     if (e->n_labels == KL_ENUM_LABELS_MAX) {
-        return kl_fail(err, KL_E_TOO_LARGE, "An enum may have at most %d labels", KL_ENUM_LABELS_MAX);
+        return kl_fail(err, KL_E_TOO_LARGE, "an enum can have at most %d labels", KL_ENUM_LABELS_MAX);
     }
     memmove(&e->labels[at + 1], &e->labels[at], (e->n_labels++ - at) * sizeof(*e->labels));
     e->labels[at] = label;

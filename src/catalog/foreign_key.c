@@ -99,8 +99,8 @@ enum kl_rc kl_cat_reference(const struct kl_cat *cat, struct kl_table *child, co
     if (parent && parent->type == child->type && link_tables(child, parent, key, ret)) {
         return KL_OK;
     }
-    return kl_fail(
-        err, KL_E_CORRUPT, "Foreign key \"%s\" of table %s references nothing", key->name, child->qualified.ptr);
+    return kl_fail(err, KL_E_CORRUPT, "foreign key \"%s\" of table %s references a missing table or key", key->name,
+        child->qualified.ptr);
 }
 
 static enum kl_rc check_types(const struct kl_reference *r, struct kl_err *err) {
@@ -122,23 +122,24 @@ static enum kl_rc check_types(const struct kl_reference *r, struct kl_err *err) 
  * writer enforces foreign keys, and it can only check rows within that partition. */
 static enum kl_rc check_table_types(const struct kl_table *child, const struct kl_table *parent, struct kl_err *err) {
     if (kl_temporary_number(kl_slice_str(child->ns)) != kl_temporary_number(kl_slice_str(parent->ns))) {
-        return kl_fail(err, KL_E_INVALID_SQL, "a foreign key cannot join a temporary table and a permanent one");
+        return kl_fail(err, KL_E_INVALID_SQL, "a foreign key cannot link a temporary table and a permanent table");
     }
     if (child->type == parent->type && kl_table_is_stored(child)) {
         return KL_OK;
     }
-    const char *why = "a row that all users see would depend on a row that one of them owns";
+    const char *why = "a row that is visible to all users would depend on a row that one user owns";
     if (child->type == KL_TABLE_STREAM || parent->type == KL_TABLE_STREAM) {
-        why = "rows of a STREAM table expire, and are lost at a restart";
+        why = "rows of a STREAM table expire and are lost on restart";
     } else if (!kl_table_is_stored(parent)) {
         return kl_fail(err, KL_E_INVALID_SQL, "referenced relation \"%s\" is not a table", parent->name);
     } else if (child->type == KL_TABLE_USER) {
-        why = "deleting one row there would search the partitions of all users";
+        why = "deleting a referenced row would require searching the partitions of all users";
     }
     kl_fail(err, KL_E_UNSUPPORTED, "%s table %s cannot have a foreign key to %s table %s: %s",
         kl_table_type_name(child->type), child->qualified.ptr, kl_table_type_name(parent->type), parent->qualified.ptr,
         why);
-    kl_err_hint(err, "A foreign key joins two USER tables or two SHARED tables. Keep the column, without REFERENCES.");
+    kl_err_hint(
+        err, "A foreign key must link two USER tables or two SHARED tables. Declare the column without REFERENCES.");
     return KL_E_UNSUPPORTED;
 }
 
@@ -215,7 +216,7 @@ enum kl_rc kl_catalog__add_foreign_key(struct kl_catalog *c, struct kl_table *sp
     const struct kl_foreign_key_def *def, struct kl_arena *arena, struct kl_err *err) {
     const struct kl_cat *cat = kl_catalog__base(c);
     if (spec->n_foreign_keys == KL_FOREIGN_KEYS_MAX) {
-        return kl_fail(err, KL_E_EXEC, "A table may have at most %d foreign keys", KL_FOREIGN_KEYS_MAX);
+        return kl_fail(err, KL_E_EXEC, "a table can have at most %d foreign keys", KL_FOREIGN_KEYS_MAX);
     }
     KL_TRY(kl_catalog__own_foreign_keys(spec, arena, err));
     KL_TRY(kl_cat_make_foreign_key(
@@ -251,7 +252,7 @@ enum kl_rc kl_catalog__refuse_in_foreign_key(
     const struct kl_table *t, const struct kl_column *c, const char *what, struct kl_err *err) {
     for (size_t i = 0; i < t->n_foreign_keys; i++) {
         if (uses_column(&t->foreign_keys[i], c->id)) {
-            return kl_fail(err, KL_E_EXEC, "Column '%s' is used by foreign key '%s' and cannot %s", c->name,
+            return kl_fail(err, KL_E_EXEC, "column \"%s\" is used by foreign key \"%s\" and cannot %s", c->name,
                 t->foreign_keys[i].name, what);
         }
     }
@@ -266,7 +267,7 @@ static enum kl_rc check_link(
     }
     kl_fail(err, KL_E_EXEC, "cannot make this change because foreign key \"%s\" of table %s depends on it", key->name,
         child->qualified.ptr);
-    kl_err_hint(err, "ALTER TABLE %s DROP CONSTRAINT %s first", child->qualified.ptr, key->name);
+    kl_err_hint(err, "Run ALTER TABLE %s DROP CONSTRAINT %s first.", child->qualified.ptr, key->name);
     return KL_E_EXEC;
 }
 

@@ -19,7 +19,8 @@ struct merge {
 
 static enum kl_rc fail_changed(const struct merge *m, const char *what, const char *ns, const char *name) {
     return kl_fail(m->err, KL_E_CONFLICT,
-        "could not serialize access: others have changed %s %s%s%s, or taken its name; begin the transaction again",
+        "could not serialize access: a concurrent transaction changed %s %s%s%s or took its name; retry the "
+        "transaction",
         what, ns, ns[0] != '\0' ? "." : "", name);
 }
 

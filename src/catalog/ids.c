@@ -19,7 +19,7 @@ static enum kl_rc read_counter(struct kl_catalog *c, uint64_t *ret, struct kl_er
         kl_reader_init(&r, kl_buf_view(&value));
         *ret = kl_read_le64(&r);
         if (r.failed || r.ptr != r.end) {
-            rc = kl_fail(err, KL_E_CORRUPT, "The catalog's counter of table ids is damaged");
+            rc = kl_fail(err, KL_E_CORRUPT, "the catalog's table ID counter is corrupt");
         }
     }
     kl_buf_deinit(&value);
@@ -53,7 +53,7 @@ enum kl_rc kl_cat_take_ids(struct kl_catalog *c, uint32_t n, uint32_t *ret_first
     real->next_id = left ? (uint32_t)first + n : real->next_id;
     pthread_mutex_unlock(&real->lock);
     if (!left) {
-        return kl_fail(err, KL_E_TOO_LARGE, "No table id is left");
+        return kl_fail(err, KL_E_TOO_LARGE, "all table IDs are exhausted");
     }
     *ret_first = (uint32_t)first;
     return c->of ? KL_OK : kl_cat_store_counter(c, err);

@@ -38,8 +38,10 @@ static enum kl_rc check_text(struct kl_slice name, struct kl_err *err) {
     for (size_t i = 0; ok && i < name.len; i++) {
         ok = (unsigned char)name.ptr[i] >= ' ' && name.ptr[i] != '"' && name.ptr[i] != 0x7f;
     }
-    return ok ? KL_OK
-              : kl_fail(err, KL_E_INVALID_SQL, "A column name cannot contain double quotes and control characters");
+    if (!ok) {
+        return kl_fail(err, KL_E_INVALID_SQL, "a column name cannot contain double quotes or control characters");
+    }
+    return KL_OK;
 }
 
 static enum kl_rc check_characters(struct kl_slice name, struct kl_err *err) {
@@ -105,7 +107,7 @@ enum kl_rc kl_name_check(const char *what, struct kl_slice name, struct kl_err *
 enum kl_rc kl_catalog__check_spelling(struct kl_slice name, struct kl_err *err) {
     for (size_t i = 0; i < name.len && kl_format() < KL_FORMAT_POSTGRES; i++) {
         if (name.ptr[i] >= 'A' && name.ptr[i] <= 'Z') {
-            return kl_format_need(KL_FORMAT_POSTGRES, "A quoted name with capital letters", err);
+            return kl_format_need(KL_FORMAT_POSTGRES, "a quoted name with uppercase letters", err);
         }
     }
     return KL_OK;

@@ -28,10 +28,10 @@ const struct kl_policy *kl_table_policy(const struct kl_table *t, const char *na
 
 static enum kl_rc check_limits(const struct kl_policy *p, struct kl_err *err) {
     if (p->name[0] == '\0' || strlen(p->name) > KL_CATALOG_POLICY_NAME_MAX) {
-        return kl_fail(err, KL_E_INVALID_SQL, "the name of a policy has 1 to %d bytes", KL_CATALOG_POLICY_NAME_MAX);
+        return kl_fail(err, KL_E_INVALID_SQL, "a policy name must have 1 to %d bytes", KL_CATALOG_POLICY_NAME_MAX);
     }
     if (strlen(p->using) > KL_CATALOG_CHECK_MAX || strlen(p->check) > KL_CATALOG_CHECK_MAX) {
-        return kl_fail(err, KL_E_TOO_LARGE, "a condition of a policy may have at most %u bytes", KL_CATALOG_CHECK_MAX);
+        return kl_fail(err, KL_E_TOO_LARGE, "a policy condition can have at most %u bytes", KL_CATALOG_CHECK_MAX);
     }
     return KL_OK;
 }
@@ -45,7 +45,7 @@ static enum kl_rc insert_policy(
         return kl_fail(err, KL_E_EXISTS, "policy \"%s\" for table \"%s\" already exists", p->name, spec->name);
     }
     if (spec->n_policies == KL_POLICIES_MAX) {
-        return kl_fail(err, KL_E_TOO_LARGE, "a table may have at most %d policies", KL_POLICIES_MAX);
+        return kl_fail(err, KL_E_TOO_LARGE, "a table can have at most %d policies", KL_POLICIES_MAX);
     }
     size_t at = spec->n_policies++;
     for (; at > 0 && strcmp(list[at - 1].name, p->name) > 0; at--) {

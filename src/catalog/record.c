@@ -56,8 +56,7 @@ enum kl_rc kl_catalog__identity_decode(struct kl_slice rec, struct kl_catalog__i
      * data directory. */
     if (!r.failed && (format > FORMAT || id.format > KL_CATALOG_FORMAT)) {
         return kl_fail(err, KL_E_UNSUPPORTED,
-            "This data directory has format %u, made by a newer KalamDB; this version reads up to "
-            "%u. Start the newer version.",
+            "the data directory has format %u and requires a newer KalamDB; this version reads formats up to %u",
             id.format, KL_CATALOG_FORMAT);
     }
     id.node = kl_read_le16(&r);
@@ -65,7 +64,7 @@ enum kl_rc kl_catalog__identity_decode(struct kl_slice rec, struct kl_catalog__i
     id.created_us = (int64_t)kl_read_le64(&r);
     if (r.failed || r.ptr != r.end || format != FORMAT || id.format == 0 || id.user_shards == 0 ||
         id.user_shards > KL_CATALOG_USER_SHARDS_MAX) {
-        return kl_fail(err, KL_E_CORRUPT, "The identity record of the data directory is damaged");
+        return kl_fail(err, KL_E_CORRUPT, "the identity record of the data directory is corrupt");
     }
     *ret = id;
     return KL_OK;
@@ -91,7 +90,7 @@ enum kl_rc kl_catalog__ns_decode(
     struct kl_enums *enums = NULL;
     if (r.failed || format != FORMAT || !fits || name.len == 0 || name.len > 64 || memchr(name.ptr, 0, name.len) ||
         (r.ptr != r.end && kl_catalog__enums_decode(kl_slice(r.ptr, (size_t)(r.end - r.ptr)), &enums) != KL_OK)) {
-        return kl_fail(err, KL_E_CORRUPT, "A namespace record of the catalog is damaged");
+        return kl_fail(err, KL_E_CORRUPT, "a namespace record in the catalog is corrupt");
     }
     *ret = kl_catalog__ns_new(name, options, created_us, 0);
     (*ret)->pub.enums = enums;
@@ -154,7 +153,7 @@ enum kl_rc kl_catalog__storage_decode(
     if (r.failed || r.ptr != r.end || format != FORMAT || flags > 7 || id.len == 0 ||
         id.len > KL_CATALOG_STORAGE_ID_MAX) {
         kl_catalog__storage_unref(s);
-        return kl_fail(err, KL_E_CORRUPT, "A storage record of the catalog is damaged");
+        return kl_fail(err, KL_E_CORRUPT, "a storage record in the catalog is corrupt");
     }
     *ret = s;
     return KL_OK;

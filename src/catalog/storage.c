@@ -43,7 +43,8 @@ static enum kl_rc check_path(const char *title, const char *path, struct kl_err 
     for (const char *p = path; *p;) {
         size_t n = strcspn(p, "/");
         if (n == 0 || (n == 1 && p[0] == '.') || (n == 2 && p[0] == '.' && p[1] == '.')) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "%s: must not contain '.', '..' or empty parts", title);
+            return kl_fail(
+                err, KL_E_INVALID_INPUT, "%s: must not contain \".\", \"..\" or empty path components", title);
         }
         for (size_t i = 0; i < n; i++) {
             if ((unsigned char)p[i] < 0x20 || p[i] == '\\') {
@@ -62,13 +63,13 @@ static enum kl_rc fit_template(
     const char *title, const char *given, int required, int allowed, struct kl_buf *out, struct kl_err *err) {
     int seen = 0;
     if (strlen(given) > TEMPLATE_MAX) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "%s: longer than %d bytes", title, TEMPLATE_MAX);
+        return kl_fail(err, KL_E_INVALID_INPUT, "%s: exceeds the limit of %d bytes", title, TEMPLATE_MAX);
     }
     KL_TRY(check_path(title, given, err));
     for (const char *p = given; *p;) {
         const struct placeholder *x = *p == '{' ? find_placeholder(p) : NULL;
         if (!x && (*p == '{' || *p == '}')) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "%s: unknown placeholder at '%.40s'", title, p);
+            return kl_fail(err, KL_E_INVALID_INPUT, "%s: unknown placeholder at \"%.40s\"", title, p);
         }
         if (!x) {
             kl_buf_putc(out, *p++);
@@ -78,7 +79,7 @@ static enum kl_rc fit_template(
             return kl_fail(err, KL_E_INVALID_INPUT, "%s: %s is not allowed", title, x->name);
         }
         if (x->bit & seen) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "%s: %s stands there twice", title, x->name);
+            return kl_fail(err, KL_E_INVALID_INPUT, "%s: %s appears more than once", title, x->name);
         }
         seen |= x->bit;
         kl_buf_puts(out, x->name);
@@ -115,9 +116,12 @@ static enum kl_rc check_id(struct kl_slice id, struct kl_err *err) {
         char c = id.ptr[i];
         ok = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '_' || c == '-';
     }
-    return ok ? KL_OK
-              : kl_fail(err, KL_E_INVALID_SQL, "Invalid storage id '%.*s': 1 to %d letters, digits, '_' and '-'",
-                    (int)KL_MIN(id.len, (size_t)100), id.ptr, KL_CATALOG_STORAGE_ID_MAX);
+    if (!ok) {
+        return kl_fail(err, KL_E_INVALID_SQL,
+            "invalid storage ID \"%.*s\": must be 1 to %d letters, digits, '_' or '-'",
+            (int)KL_MIN(id.len, (size_t)100), id.ptr, KL_CATALOG_STORAGE_ID_MAX);
+    }
+    return KL_OK;
 }
 
 static enum kl_rc check_type(const char *type, struct kl_err *err) {
@@ -141,7 +145,7 @@ static enum kl_rc check_lengths(const struct kl_storage *s, struct kl_err *err) 
     for (size_t i = 0; i < KL_LEN(texts); i++) {
         if (texts[i] && strlen(texts[i]) > KL_CATALOG_STORAGE_TEXT_MAX) {
             return kl_fail(
-                err, KL_E_TOO_LARGE, "A text of a storage may have at most %u bytes", KL_CATALOG_STORAGE_TEXT_MAX);
+                err, KL_E_TOO_LARGE, "a storage option can have at most %u bytes", KL_CATALOG_STORAGE_TEXT_MAX);
         }
     }
     return KL_OK;
@@ -192,7 +196,7 @@ enum kl_rc kl_cat_put_storage(
         return kl_fail(err, KL_E_NOT_FOUND, "Storage '%.*s' not found", KL_FMT(id));
     }
     if (!old && kl_cat_n_storages(base) >= KL_CATALOG_STORAGES_MAX) {
-        return kl_fail(err, KL_E_EXEC, "There may be at most %d storages", KL_CATALOG_STORAGES_MAX);
+        return kl_fail(err, KL_E_EXEC, "there can be at most %d storages", KL_CATALOG_STORAGES_MAX);
     }
     struct kl_storage s = *given;
     s.created_us = s.updated_us = now_us;
@@ -231,7 +235,7 @@ enum kl_rc kl_cat_drop_storage(struct kl_catalog *c, struct kl_slice id, struct 
         return kl_fail(err, KL_E_NOT_FOUND, "Storage '%.*s' not found", KL_FMT(id));
     }
     if (kl_slice_eq_str(id, KL_CATALOG_STORAGE)) {
-        return kl_fail(err, KL_E_EXEC, "Cannot drop storage '" KL_CATALOG_STORAGE "': it is always there");
+        return kl_fail(err, KL_E_EXEC, "Cannot drop storage '" KL_CATALOG_STORAGE "': it is built in");
     }
     size_t tables = kl_cat_storage_tables(base, id);
     if (tables > 0) {

@@ -237,9 +237,10 @@ enum kl_rc kl_table_fit_type(struct kl_type *t, bool stored, struct kl_slice col
     } else if ((t->id == KL_T_EMBEDDING && t->dim == 0) || (t->id == KL_T_INTERVAL && stored)) {
         struct kl_buf text = {0};
         kl_type_sql_name(*t, &text);
-        enum kl_rc rc = kl_fail(err, KL_E_TYPE, "Column '%.*s' of the query has type %.*s, which a %s cannot have",
-            KL_FMT(column), KL_FMT(kl_buf_view(&text)), stored ? "table" : "view");
-        kl_err_hint(err, "cast it to another type");
+        enum kl_rc rc =
+            kl_fail(err, KL_E_TYPE, "column \"%.*s\" of the query has type %.*s, which is not allowed in a %s",
+                KL_FMT(column), KL_FMT(kl_buf_view(&text)), stored ? "table" : "view");
+        kl_err_hint(err, "Cast the column to another type.");
         kl_buf_deinit(&text);
         return rc;
     }

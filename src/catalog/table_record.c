@@ -760,9 +760,10 @@ enum kl_rc kl_catalog__table_decode(uint32_t id, struct kl_slice rec, struct kl_
     bool full = d.full;
     kl_table_unref(t);
     if (full) {
-        return kl_fail(err, KL_E_TOO_LARGE, "The definition of table %u needs more than %u MiB", id, MEMORY_MAX >> 20);
+        return kl_fail(
+            err, KL_E_TOO_LARGE, "the definition of table %u exceeds the memory limit of %u MiB", id, MEMORY_MAX >> 20);
     }
-    return kl_fail(err, KL_E_CORRUPT, "The catalog record of table %u is damaged", id);
+    return kl_fail(err, KL_E_CORRUPT, "the catalog record of table %u is corrupt", id);
 }
 
 enum kl_rc kl_catalog__table_make(
@@ -774,7 +775,7 @@ enum kl_rc kl_catalog__table_make(
     kl_catalog__table_encode(rec, spec);
     if (rec->failed) {
         kl_buf_deinit(rec);
-        return kl_fail(err, KL_E_TOO_LARGE, "The definition of table %s.%s with all its versions exceeds %u MiB",
+        return kl_fail(err, KL_E_TOO_LARGE, "the definition of table %s.%s with all its versions exceeds %u MiB",
             spec->ns, spec->name, KL_CATALOG_RECORD_MAX >> 20);
     }
     enum kl_rc rc = kl_catalog__table_decode(spec->id, kl_buf_view(rec), ret, err);

@@ -12,11 +12,13 @@
 enum kl_rc kl_catalog__store_topic(struct kl_catalog *c, const struct kl_topic *spec, struct kl_err *err) {
     struct kl_buf rec;
     struct kl_topic *made;
-    KL_TRY(spec->options.user_queries > 0 ? kl_format_need(KL_FORMAT_AGENTS, "The option user_queries", err) : KL_OK);
+    if (spec->options.user_queries > 0) {
+        KL_TRY(kl_format_need(KL_FORMAT_AGENTS, "the option user_queries", err));
+    }
     kl_buf_init(&rec, KL_CATALOG_RECORD_MAX);
     kl_catalog__topic_encode(&rec, spec);
     enum kl_rc rc =
-        rec.failed ? kl_fail(err, KL_E_TOO_LARGE, "The definition of topic %s.%s is too large", spec->ns, spec->name)
+        rec.failed ? kl_fail(err, KL_E_TOO_LARGE, "the definition of topic %s.%s is too large", spec->ns, spec->name)
                    : kl_catalog__topic_decode(spec->id, kl_buf_view(&rec), &made, err);
     if (rc == KL_OK) {
         struct kl_catalog__key key;
@@ -59,9 +61,10 @@ enum kl_rc kl_cat_check_dead_letters(
         }
         split_name(t->options.dead_letter, &to_ns, &to_name);
         if (kl_slice_ieq(to_ns, ns) && (name.len == 0 || kl_slice_ieq(to_name, name))) {
-            return kl_fail(err, KL_E_EXEC,
-                "Topic '%s' gets the dead letters of '%.*s': ALTER TOPIC %.*s SET (dead_letter = '') first",
-                t->options.dead_letter, KL_FMT(t->qualified), KL_FMT(t->qualified));
+            kl_fail(err, KL_E_EXEC, "topic \"%s\" receives the dead letters of topic \"%.*s\"", t->options.dead_letter,
+                KL_FMT(t->qualified));
+            kl_err_hint(err, "Run ALTER TOPIC %.*s SET (dead_letter = '') first.", KL_FMT(t->qualified));
+            return KL_E_EXEC;
         }
     }
     return KL_OK;
@@ -71,20 +74,19 @@ enum kl_rc kl_cat_check_dead_letters(
 static enum kl_rc check_options(struct kl_catalog *c, struct kl_slice ns, struct kl_slice name,
     const struct kl_topic_options *o, struct kl_err *err) {
     if (o->partitions == 0 || o->partitions > KL_TOPIC_PARTITIONS_MAX) {
-        return kl_fail(
-            err, KL_E_INVALID_SQL, "A topic has 1 to %d partitions, not %u", KL_TOPIC_PARTITIONS_MAX, o->partitions);
+        return kl_fail(err, KL_E_INVALID_SQL, "a topic must have 1 to %d partitions, not %u", KL_TOPIC_PARTITIONS_MAX,
+            o->partitions);
     }
     if (o->visibility_seconds == 0 || o->visibility_seconds > KL_TOPIC_VISIBILITY_MAX) {
-        return kl_fail(err, KL_E_INVALID_SQL, "visibility_timeout_seconds is 1 to %d, not %u", KL_TOPIC_VISIBILITY_MAX,
-            o->visibility_seconds);
+        return kl_fail(err, KL_E_INVALID_SQL, "visibility_timeout_seconds must be between 1 and %d, not %u",
+            KL_TOPIC_VISIBILITY_MAX, o->visibility_seconds);
     }
     if (o->dead_letter && o->max_deliveries == 0) {
-        return kl_fail(
-            err, KL_E_INVALID_SQL, "dead_letter needs max_deliveries: after how many does a message go there?");
+        return kl_fail(err, KL_E_INVALID_SQL, "dead_letter requires max_deliveries");
     }
     if (is_circle(kl_catalog__base(c), ns, name, o->dead_letter)) {
-        return kl_fail(err, KL_E_INVALID_SQL, "The dead letters of topic '%.*s.%.*s' would come back to it", KL_FMT(ns),
-            KL_FMT(name));
+        return kl_fail(err, KL_E_INVALID_SQL, "the dead-letter topics of topic \"%.*s.%.*s\" would form a cycle",
+            KL_FMT(ns), KL_FMT(name));
     }
     return KL_OK;
 }
@@ -99,7 +101,7 @@ enum kl_rc kl_cat_create_topic(struct kl_catalog *c, struct kl_slice ns, struct 
         return kl_fail(err, KL_E_EXISTS, "Topic '%.*s.%.*s' already exists", KL_FMT(ns), KL_FMT(name));
     }
     if (base->n_topics >= TOPICS_MAX) {
-        return kl_fail(err, KL_E_TOO_LARGE, "There may be at most %d topics", TOPICS_MAX);
+        return kl_fail(err, KL_E_TOO_LARGE, "there can be at most %d topics", TOPICS_MAX);
     }
     struct kl_topic t = {.options = *options, .created_us = now_us, .updated_us = now_us};
     KL_TRY(check_options(c, ns, name, &t.options, err));
@@ -151,17 +153,17 @@ enum kl_rc kl_cat_add_source(struct kl_catalog *c, struct kl_topic *t, const str
     for (size_t i = 0; i < t->n_sources; i++) {
         const struct kl_topic_source *s = &t->sources[i];
         if (s->table_id == source->table_id && s->op == source->op) {
-            return kl_fail(err, KL_E_EXISTS, "This source of topic '%.*s' already exists", KL_FMT(t->qualified));
+            return kl_fail(err, KL_E_EXISTS, "this source of topic \"%.*s\" already exists", KL_FMT(t->qualified));
         }
         if (kl_cat_table_by_id(kl_catalog__base(c), s->table_id)) { /* discard the sources of dropped tables */
             sources[n++] = *s;
         }
     }
     if (n == KL_TOPIC_SOURCES_MAX) {
-        return kl_fail(err, KL_E_TOO_LARGE, "A topic has at most %d sources", KL_TOPIC_SOURCES_MAX);
+        return kl_fail(err, KL_E_TOO_LARGE, "a topic can have at most %d sources", KL_TOPIC_SOURCES_MAX);
     }
     if (source->filter && strlen(source->filter) > FILTER_MAX) {
-        return kl_fail(err, KL_E_TOO_LARGE, "The condition of a source has at most %u bytes", FILTER_MAX);
+        return kl_fail(err, KL_E_TOO_LARGE, "the condition of a topic source can have at most %u bytes", FILTER_MAX);
     }
     sources[n++] = *source;
     return set_sources(c, t, sources, n, now_us, err);
@@ -197,7 +199,7 @@ enum kl_rc kl_cat_drop_source(struct kl_catalog *c, struct kl_topic *t, uint32_t
         }
     }
     if (n == t->n_sources) {
-        return kl_fail(err, KL_E_NOT_FOUND, "Topic '%.*s' has no such source", KL_FMT(t->qualified));
+        return kl_fail(err, KL_E_NOT_FOUND, "topic \"%.*s\" has no such source", KL_FMT(t->qualified));
     }
     return set_sources(c, t, sources, n, now_us, err);
 }

@@ -113,7 +113,7 @@ enum kl_rc kl_catalog__topic_decode(uint32_t id, struct kl_slice rec, struct kl_
     if (r.failed || r.ptr != r.end || format != FORMAT || !t->ns || !t->name || o->partitions == 0 ||
         o->partitions > KL_TOPIC_PARTITIONS_MAX) {
         kl_topic_unref(t);
-        return kl_fail(err, KL_E_CORRUPT, "The catalog record of topic %u is damaged", id);
+        return kl_fail(err, KL_E_CORRUPT, "the catalog record of topic %u is corrupt", id);
     }
     t->qualified = kl_slice_str(kl_arena_printf(&t->arena, "%s.%s", t->ns, t->name));
     *ret = t;

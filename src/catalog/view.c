@@ -7,13 +7,13 @@
 /* Validates the number of a view's columns, and checks that their names are valid and distinct. */
 static enum kl_rc check_columns(const struct kl_table_def *def, struct kl_err *err) {
     if (def->n_cols == 0 || def->n_cols > KL_ROW_MAX_COLS) {
-        return kl_fail(err, KL_E_INVALID_SQL, "A view has 1 to %d columns", KL_ROW_MAX_COLS);
+        return kl_fail(err, KL_E_INVALID_SQL, "a view must have 1 to %d columns", KL_ROW_MAX_COLS);
     }
     for (size_t i = 0; i < def->n_cols; i++) {
         struct kl_slice name = def->cols[i].name;
         if (name.len == 0 || name.len > 64 || memchr(name.ptr, 0, name.len)) {
-            kl_fail(err, KL_E_INVALID_SQL, "Column %zu of the view has no usable name", i + 1);
-            kl_err_hint(err, "give it one of at most 64 bytes with AS, or in the list of columns");
+            kl_fail(err, KL_E_INVALID_SQL, "column %zu of the view does not have a valid name", i + 1);
+            kl_err_hint(err, "Specify a name of at most 64 bytes with AS, or in the view's column list.");
             return KL_E_INVALID_SQL;
         }
         for (size_t j = 0; j < i; j++) {
@@ -31,7 +31,7 @@ static enum kl_rc check_view(struct kl_catalog *c, const struct kl_table_def *de
     KL_TRY(kl_catalog__check_namespace(c, def->ns, def->name, err));
     KL_TRY(kl_name_check("view", def->name, err));
     if (def->view_sql.len == 0 || def->view_sql.len > KL_CATALOG_VIEW_MAX) {
-        return kl_fail(err, KL_E_TOO_LARGE, "The query of a view may have at most %u bytes", KL_CATALOG_VIEW_MAX);
+        return kl_fail(err, KL_E_TOO_LARGE, "the query of a view can have at most %u bytes", KL_CATALOG_VIEW_MAX);
     }
     const struct kl_table *old = kl_cat_table(base, def->ns, def->name);
     if (old && old->type != KL_TABLE_VIEW) {

@@ -28,7 +28,7 @@ static void greet(struct kl_cli *cli) {
     if (cli->user != NULL) {
         kl_buf_printf(&out, " as %s", kl_cli__user_name(cli, cli->user));
     }
-    kl_buf_puts(&out, ".\n\\? lists the commands, \\q leaves.\n\n");
+    kl_buf_puts(&out, ".\nType \\? for help, or \\q to quit.\n\n");
     kl_cli__print(cli, &out);
     kl_buf_deinit(&out);
 }
@@ -134,7 +134,7 @@ int kl_cli_main(int argc, char **argv) {
     struct kl_err err = {0};
     set_locale();
     if (kl_cli__options_parse(argc, argv, &cli.o, &err) != KL_OK) {
-        fprintf(stderr, "kalam: %s\nkalam --help lists the options.\n", err.msg);
+        fprintf(stderr, "kalam: %s\nTry \"kalam --help\" for more information.\n", err.msg);
         return EXIT_USAGE;
     }
     if (cli.o.help || cli.o.version) {

@@ -55,15 +55,15 @@ static enum kl_rc judge(const json_t *result, struct kl_slice node, struct kl_bu
         found = id != NULL && kl_slice_eq_str(node, id) ? row : found;
     }
     if (found == NULL) {
-        return kl_fail(err, KL_E_NOT_FOUND, "the cluster has no server %.*s", KL_FMT(node));
+        return kl_fail(err, KL_E_NOT_FOUND, "node %.*s is not a member of the cluster", KL_FMT(node));
     }
     const char *status = text_of(result, found, "status");
-    const char *why = has_leader ? text_of(result, found, "keep_running") : "the server that was asked knows no leader";
+    const char *why = has_leader ? text_of(result, found, "keep_running") : "the queried node has no known leader";
     if (why != NULL) {
-        return kl_fail(err, KL_E_EXEC, "server %.*s must not be stopped now: %s", KL_FMT(node), why);
+        return kl_fail(err, KL_E_EXEC, "node %.*s cannot be stopped safely: %s", KL_FMT(node), why);
     }
-    kl_buf_printf(yes, "Server %.*s may be stopped%s.\n", KL_FMT(node),
-        status != NULL && strcmp(status, "offline") == 0 ? ": it is offline already" : "");
+    kl_buf_printf(yes, "Node %.*s can be stopped safely%s.\n", KL_FMT(node),
+        status != NULL && strcmp(status, "offline") == 0 ? ": it is already offline" : "");
     return KL_OK;
 }
 
@@ -73,7 +73,7 @@ static bool can_stop(struct kl_cli *cli, struct kl_slice node) {
     struct kl_buf yes = {0};
     struct kl_err err = {0};
     if (node.len == 0) {
-        kl_fail(&err, KL_E_INVALID_INPUT, "can-stop wants the node id of a server");
+        kl_fail(&err, KL_E_INVALID_INPUT, "can-stop requires a node id");
         kl_cli__complain(cli, &err);
         return false;
     }

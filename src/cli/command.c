@@ -9,36 +9,50 @@ const char *const kl_cli__command_names[] = {"\\?", "\\as", "\\cluster", "\\copy
     "\\sessions", "\\stats", "\\storages", "\\subscribe", "\\tail", "\\timing", "\\topics", "\\use", "\\watch", "\\x",
     NULL};
 
-static const char help_text[] = "Statements end with ; and may take several lines. Tab completes, Ctrl+C stops\n"
-                                "what is running. In a transaction the prompt has a *, and a ! when it has failed.\n"
+static const char help_text[] = "End each statement with a semicolon. Statements can span several lines.\n"
+                                "Tab completes names, and Ctrl+C cancels the running statement.\n"
+                                "The prompt shows * in a transaction, and ! if the transaction has failed.\n"
                                 "\n"
-                                "  \\d [TABLE]             columns, keys, indexes and conditions of a table\n"
-                                "  \\dt [NAME]             tables, or those of a namespace or of that name\n"
-                                "  \\dn  \\du               namespaces, users\n"
-                                "  \\storages              storages\n"
-                                "  \\jobs  \\stats          background jobs, figures of the server\n"
-                                "  \\sessions              open sessions\n"
-                                "  \\cluster [groups|can-stop ID|transfer-leader ID|join ...|remove ID|...]\n"
-                                "                         servers of the cluster; the rest as after CLUSTER\n"
-                                "  \\health [live|ready|leader]\n"
-                                "                         whether the server is well; fails when it is not\n"
-                                "  \\flush                 move the rows of the namespace to cold storage, and\n"
-                                "                         watch; Ctrl+C lets it go on in the background\n"
-                                "  \\info                  this session\n"
+                                "Information\n"
+                                "  \\d [TABLE]             show the columns, indexes and constraints of a table\n"
+                                "  \\dt [NAME]             list tables, optionally by namespace or table name\n"
+                                "  \\dn                    list namespaces\n"
+                                "  \\du                    list users\n"
+                                "  \\storages              list storages\n"
+                                "  \\topics                list topics\n"
+                                "\n"
+                                "Queries and data\n"
                                 "  \\subscribe SELECT ... [OPTIONS (last_rows = N)]\n"
-                                "                         follow a query until Ctrl+C; also \\watch and \\live\n"
-                                "  \\topics  \\tail TOPIC   topics; the messages of one, as they come\n"
+                                "                         run a live query until Ctrl+C (also \\watch, \\live)\n"
+                                "  \\tail TOPIC            show the messages of a topic as they arrive\n"
                                 "  \\as USER SQL           run a statement as another user\n"
-                                "  \\use NAMESPACE         where names without a namespace are looked up\n"
                                 "  \\i FILE                run a script\n"
-                                "  \\copy TABLE FROM 'FILE', \\copy TABLE|(QUERY) TO 'FILE'\n"
-                                "                         rows of a file into a table, and back\n"
-                                "  \\x [on|off|auto]       one line per column instead of one per row\n"
-                                "  \\timing [on|off]       show how long statements take\n"
-                                "  \\pager [on|off]        long results page by page, by $PAGER or less\n"
+                                "  \\copy TABLE FROM 'FILE'\n"
+                                "                         import a file into a table\n"
+                                "  \\copy TABLE|(QUERY) TO 'FILE'\n"
+                                "                         export a table or a query result to a file\n"
+                                "\n"
+                                "Server\n"
+                                "  \\jobs                  list background jobs\n"
+                                "  \\stats                 show server metrics\n"
+                                "  \\sessions              list open sessions\n"
+                                "  \\health [live|ready|leader]\n"
+                                "                         run a health check; fails if the server is unhealthy\n"
+                                "  \\cluster [groups|can-stop ID|transfer-leader ID|join ...|remove ID|...]\n"
+                                "                         list the cluster's nodes, or run a cluster command\n"
+                                "  \\flush                 move the rows of the current namespace to cold storage\n"
+                                "                         and show progress; Ctrl+C leaves the jobs running\n"
+                                "\n"
+                                "Session and output\n"
+                                "  \\info                  show connection details and settings\n"
+                                "  \\use NAMESPACE         set the namespace for unqualified names\n"
                                 "  \\format [table|json|jsonl|csv]\n"
-                                "  \\? or \\help            this text\n"
-                                "  \\q                     leave; so does Ctrl+D\n";
+                                "                         show or set the output format\n"
+                                "  \\x [on|off|auto]       toggle expanded display, with one line per column\n"
+                                "  \\timing [on|off]       toggle the timing of statements\n"
+                                "  \\pager [on|off]        toggle the pager ($PAGER or less) for long results\n"
+                                "  \\? or \\help            show this help\n"
+                                "  \\q                     quit (also Ctrl+D)\n";
 
 static bool refuse(struct kl_cli *cli, const char *text, const char *hint) {
     struct kl_err err;
@@ -82,8 +96,8 @@ static bool subscribe(struct kl_cli *cli, struct kl_slice rest) {
         return kl_cli__run_sql(cli, rest, &source, 0);
     }
     if (rest.len == 0) {
-        return refuse(
-            cli, "\\subscribe wants a SELECT", "\\subscribe SELECT * FROM chat.messages OPTIONS (last_rows = 20)");
+        return refuse(cli, "\\subscribe requires a SELECT statement",
+            "For example: \\subscribe SELECT * FROM chat.messages OPTIONS (last_rows = 20)");
     }
     if (kl_cli__split_options(rest, &sql, &options, &err) != KL_OK) {
         kl_cli__complain(cli, &err);
@@ -115,7 +129,8 @@ static bool run_as(struct kl_cli *cli, struct kl_slice rest) {
         rest = kl_slice_trim(kl_slice(rest.ptr, rest.len - 1));
     }
     if (user.len == 0 || rest.len == 0) {
-        return refuse(cli, "\\as wants a user and a statement", "\\as alice SELECT * FROM chat.messages");
+        return refuse(
+            cli, "\\as requires a user and a statement", "For example: \\as alice SELECT * FROM chat.messages");
     }
     kl_autofree char *given = kl_xprintf("%.*s", KL_FMT(user));
     kl_autofree char *id = kl_cli__user_id(cli, given);
@@ -137,7 +152,7 @@ static bool take_switch(struct kl_cli *cli, struct kl_slice rest, bool *value) {
     } else if (kl_slice_ieq_str(rest, "on") || kl_slice_ieq_str(rest, "off")) {
         *value = rest.len == 2;
     } else {
-        return refuse(cli, "on or off", NULL);
+        return refuse(cli, "expected \"on\" or \"off\"", NULL);
     }
     return true;
 }
@@ -156,7 +171,7 @@ static bool set_pager(struct kl_cli *cli, struct kl_slice rest) {
         return false;
     }
     cli->no_pager = !on;
-    say(cli, on ? "Long results go through the pager.\n" : "Long results are printed as they are.\n");
+    say(cli, on ? "Pager is used for long output.\n" : "Pager usage is off.\n");
     return true;
 }
 
@@ -164,7 +179,7 @@ static bool set_expanded(struct kl_cli *cli, struct kl_slice rest) {
     bool on = cli->expanded == KL_CLI_TALL;
     if (kl_slice_ieq_str(rest, "auto")) {
         cli->expanded = KL_CLI_AUTO;
-        say(cli, "Expanded display is used where the columns do not fit.\n");
+        say(cli, "Expanded display is used when the columns do not fit.\n");
         return true;
     }
     if (!take_switch(cli, rest, &on)) {
@@ -179,7 +194,7 @@ static bool set_format(struct kl_cli *cli, struct kl_slice rest) {
     char name[16];
     snprintf(name, sizeof(name), "%.*s", KL_FMT(rest));
     if (rest.len > 0 && !kl_cli__format_parse(name, &cli->format)) {
-        return refuse(cli, "the format is table, json, jsonl or csv", NULL);
+        return refuse(cli, "format must be table, json, jsonl or csv", NULL);
     }
     snprintf(name, sizeof(name), "Format %s\n", kl_cli__format_name(cli->format));
     if (cli->interactive || rest.len == 0) {
@@ -190,7 +205,7 @@ static bool set_format(struct kl_cli *cli, struct kl_slice rest) {
 
 static bool use(struct kl_cli *cli, struct kl_slice rest) {
     if (rest.len == 0) {
-        return refuse(cli, "\\use wants a namespace", NULL);
+        return refuse(cli, "\\use requires a namespace", NULL);
     }
     struct kl_buf sql = {0};
     kl_buf_printf(&sql, "USE NAMESPACE %.*s", KL_FMT(rest));
@@ -230,7 +245,7 @@ static bool health(struct kl_cli *cli, struct kl_slice rest) {
     struct kl_buf out = {0};
     if (rest.len > 0 && !kl_slice_eq_str(rest, "live") && !kl_slice_eq_str(rest, "ready") &&
         !kl_slice_eq_str(rest, "leader")) {
-        return refuse(cli, "\\health wants live, ready, leader or nothing", NULL);
+        return refuse(cli, "the argument of \\health must be live, ready or leader", NULL);
     }
     kl_autofree char *path = kl_xprintf("/health%s%.*s", rest.len > 0 ? "/" : "", KL_FMT(rest));
     if (kl_client_request(cli->client, "GET", path, KL_SLICE_NONE, &answer, &err) != KL_OK) {
@@ -268,7 +283,7 @@ static bool leave(struct kl_cli *cli, struct kl_slice rest) {
 
 static bool include(struct kl_cli *cli, struct kl_slice rest) {
     if (rest.len == 0) {
-        return refuse(cli, "\\i wants a file", NULL);
+        return refuse(cli, "\\i requires a file name", NULL);
     }
     char *path = kl_xprintf("%.*s", KL_FMT(rest));
     bool ok = kl_cli__run_file(cli, path);

@@ -118,7 +118,7 @@ static enum kl_rc take_option(
         o->encoding = t->encoding = kl_xstrdup(value);
         return KL_OK;
     }
-    return kl_fail(err, KL_E_UNSUPPORTED, "\\copy does not know \"%s %s\"", name, value);
+    return kl_fail(err, KL_E_UNSUPPORTED, "unsupported \\copy option \"%s %s\"", name, value);
 }
 
 /* Parses the options after the file name, and applies the defaults for the format and the header line. */
@@ -145,8 +145,8 @@ static enum kl_rc take_options(struct kl_copy_options *o, struct texts *t, struc
 static enum kl_rc parse(struct kl_slice line, struct kl_copy_options *o, struct texts *t, struct kl_err *err) {
     size_t at = find_way(line, &o->way);
     if (at == SIZE_MAX) {
-        kl_fail(err, KL_E_INVALID_INPUT, "\\copy wants a table, FROM or TO, and a file");
-        kl_err_hint(err, "\\copy chat.messages FROM 'messages.csv'");
+        kl_fail(err, KL_E_INVALID_INPUT, "\\copy requires a table, FROM or TO, and a file name");
+        kl_err_hint(err, "For example: \\copy chat.messages FROM 'messages.csv'");
         return KL_E_INVALID_INPUT;
     }
     struct kl_slice rest = kl_slice_from(line, at + (o->way == KL_COPY_IMPORT ? sizeof("from") : sizeof("to")) - 1);
@@ -154,7 +154,8 @@ static enum kl_rc parse(struct kl_slice line, struct kl_copy_options *o, struct 
     t->table = kl_xprintf("%.*s", KL_FMT(kl_slice_trim(kl_slice(line.ptr, at))));
     t->file = take_token(&rest, &quoted);
     if (!quoted && strcasecmp(t->file, "program") == 0) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "\\copy runs no programs: PROGRAM | kalam import - TABLE does");
+        return kl_fail(err, KL_E_UNSUPPORTED,
+            "\\copy does not support PROGRAM; pipe the program's output to \"kalam import - TABLE\" instead");
     }
     if (!quoted && (strcasecmp(t->file, "stdin") == 0 || strcasecmp(t->file, "stdout") == 0)) {
         snprintf(t->file, 2, "-");
@@ -170,7 +171,7 @@ static bool run(struct kl_cli *cli, struct kl_slice line, struct kl_copy_options
     struct kl_err err;
     bool ok = cli->transaction == NULL
                   ? parse(line, o, &t, &err) == KL_OK
-                  : kl_fail(&err, KL_E_UNSUPPORTED, "COPY takes no part in a transaction; end it first") == KL_OK;
+                  : kl_fail(&err, KL_E_UNSUPPORTED, "COPY cannot run inside a transaction block") == KL_OK;
     if (!ok) {
         kl_cli__complain(cli, &err);
     } else {

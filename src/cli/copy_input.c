@@ -19,7 +19,7 @@ static enum kl_rc unpack(struct kl_copy_file *f, ssize_t *ret, struct kl_err *er
     const char *why = gzerror(f->packed, &code);
     bool cut = code == Z_BUF_ERROR; /* the file ends in the middle of the gzip stream */
     if (*ret < 0 || cut) {
-        return kl_fail(err, KL_E_IO, "%s: %s", f->in.name, cut ? "the packed file is not whole" : why);
+        return kl_fail(err, KL_E_IO, "%s: %s", f->in.name, cut ? "compressed file is truncated" : why);
     }
     return KL_OK;
 }
@@ -122,7 +122,7 @@ static enum kl_rc write_all(int fd, struct kl_slice bytes, struct kl_err *err) {
     while (bytes.len > 0) {
         ssize_t n = write(fd, bytes.ptr, bytes.len);
         if (n < 0 && errno != EINTR) {
-            return kl_fail(err, KL_E_IO, "a temporary file cannot be written: %s", strerror(errno));
+            return kl_fail(err, KL_E_IO, "could not write to a temporary file: %s", strerror(errno));
         }
         bytes = kl_slice_from(bytes, (size_t)KL_MAX(n, (ssize_t)0));
     }

@@ -118,7 +118,7 @@ void kl_load_refuse(struct kl_load *l, uint64_t line, struct kl_slice raw, const
     bool enough = ++l->n_refused == KL_LOAD_REFUSED_MAX;
     pthread_mutex_unlock(&l->lock);
     if (enough) {
-        finish(l, kl_fail(&err, KL_E_TYPE, "%d rows cannot be imported: that is too many", KL_LOAD_REFUSED_MAX), &err);
+        finish(l, kl_fail(&err, KL_E_TYPE, "import aborted after %d rejected rows", KL_LOAD_REFUSED_MAX), &err);
     }
 }
 
@@ -137,7 +137,7 @@ static void take_answer(struct kl_load *l, const struct part *p, const struct kl
         if (number != NULL && kl_parse_u64(kl_slice_str(number), &row) && row > p->first && row <= p->first + p->n) {
             size_t at = (size_t)(row - p->first) - 1, start = at > 0 ? p->rows[at - 1].end : 0;
             struct kl_slice raw = kl_slice(p->text.data + start, p->rows[at].end - start - 1);
-            kl_load_refuse(l, p->rows[at].line, raw, why != NULL ? why : "it was refused");
+            kl_load_refuse(l, p->rows[at].line, raw, why != NULL ? why : "the server rejected the row");
         }
     }
 }

@@ -56,7 +56,8 @@ static bool is_too_large(const struct kl_reply *reply) {
 static enum kl_rc refuse(struct kl_copy_pages *p, struct kl_err *err) {
     kl_fail(err, KL_E_EXEC, "%s", p->page.message);
     if (p->keys.n == 0 && is_too_large(&p->page)) {
-        kl_err_hint(err, "A table has no such limit, nor has one with a condition: \"chat.messages WHERE id > 5\".");
+        kl_err_hint(err, "This limit does not apply when exporting a table, even with a filter such as \"chat.messages "
+                         "WHERE id > 5\".");
     }
     return KL_E_EXEC;
 }
@@ -113,7 +114,7 @@ enum kl_rc kl_copy__open_table(struct kl_copy_pages *p, struct kl_err *err) {
     bool found, in_memory = kl_copy__is_in_memory(p->cli, p->table);
     enum kl_rc rc = kl_copy__read_table(p->cli, p->owner, p->table, &all, &found, err);
     if (rc == KL_OK && !found) {
-        rc = kl_fail(err, KL_E_NOT_FOUND, "there is no table %.*s", KL_FMT(p->table));
+        rc = kl_fail(err, KL_E_NOT_FOUND, "table \"%.*s\" does not exist", KL_FMT(p->table));
     }
     for (size_t i = 0; i < all.n; i++) {
         if (all.all[i].key && !in_memory) {
@@ -140,7 +141,7 @@ enum kl_rc kl_copy__open_query(struct kl_copy_pages *p, struct kl_err *err) {
     KL_TRY(next_page(p, err));
     const json_t *schema = json_object_get(json_array_get(p->page.results, 0), "schema");
     if (schema == NULL || json_array_size(p->page.results) != 1) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "only one statement with rows can be exported");
+        return kl_fail(err, KL_E_INVALID_INPUT, "only a single statement that returns rows can be exported");
     }
     kl_cli__hide_columns(&p->page, p->query);
     kl_copy__add_schema(&p->columns, schema);

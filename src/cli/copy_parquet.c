@@ -84,7 +84,7 @@ static enum kl_rc take_row(struct kl_sink *base, const struct kl_val *vals, stru
         }
     }
     struct kl_copy_row row = {.cells = r->cells,
-        .fault = r->text.failed ? "it is longer than 64 MiB" : NULL,
+        .fault = r->text.failed ? "row is longer than 64 MiB" : NULL,
         .line = ++r->row,
         .raw = kl_buf_view(&r->raw)};
     return r->to->row(r->to->ctx, &row, err);

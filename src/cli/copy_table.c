@@ -45,7 +45,7 @@ enum kl_rc kl_copy__table_parse(struct kl_slice text, struct kl_slice *ret_name,
         struct kl_slice name = take_name(rest, ",)");
         next = rest->len > 0 ? rest->ptr[0] : '\0';
         if (name.len == 0 || (next != ',' && next != ')')) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "the names of columns after %.*s are not clear", KL_FMT(*ret_name));
+            return kl_fail(err, KL_E_INVALID_INPUT, "invalid column list for table \"%.*s\"", KL_FMT(*ret_name));
         }
         add_name(list, name);
         *rest = kl_slice_trim(kl_slice_from(*rest, 1));

@@ -38,7 +38,7 @@ enum kl_rc kl_copy__download(const char *url, int *ret_fd, struct kl_copy_downlo
     KL_TRY(kl_fetch_open(url, kl_cli__interrupt_fd(), &fetch, err));
     if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, ends) != 0) {
         kl_fetch_close(fetch);
-        return kl_fail(err, KL_E_IO, "the system has no descriptors left");
+        return kl_fail(err, KL_E_IO, "could not create a socket pair: out of file descriptors");
     }
     struct kl_copy_download *d = kl_xcalloc(1, sizeof(*d));
     d->fetch = fetch;

@@ -259,7 +259,7 @@ static void put_options(struct kl_buf *out, const json_t *options) {
         kl_buf_puts(out, ", shared");
     }
     if (ttl > 0) {
-        kl_buf_printf(out, ", rows live for %lld s", (long long)ttl);
+        kl_buf_printf(out, ", rows expire after %lld s", (long long)ttl);
     }
     if (storage != NULL) {
         kl_buf_puts(out, ", storage ");
@@ -267,13 +267,13 @@ static void put_options(struct kl_buf *out, const json_t *options) {
         kl_buf_puts(out, rows + seconds > 0 ? ", archived" : "");
     }
     if (rows > 0) {
-        kl_buf_printf(out, " from %lld rows on", (long long)rows);
+        kl_buf_printf(out, " at %lld rows", (long long)rows);
     }
     if (seconds > 0) {
         kl_buf_printf(out, "%s every %lld s", rows > 0 ? " or" : "", (long long)seconds);
     }
     if (hours > 0) {
-        kl_buf_printf(out, ", deletions known for %lld h", (long long)hours);
+        kl_buf_printf(out, ", deleted rows retained for %lld h", (long long)hours);
     }
     json_int_t history = json_integer_value(json_object_get(options, "history_seconds"));
     if (history > 0) {
@@ -282,8 +282,8 @@ static void put_options(struct kl_buf *out, const json_t *options) {
     }
     const json_t *security = json_object_get(options, "row_security");
     if (security != NULL) {
-        kl_buf_puts(
-            out, json_is_true(security) ? ", row-level security" : ", row-level security disabled: closed to users");
+        kl_buf_puts(out,
+            json_is_true(security) ? ", row-level security" : ", row-level security disabled (users have no access)");
     }
     if (json_is_true(json_object_get(options, "force_row_security"))) {
         kl_buf_puts(out, ", policies forced on service accounts");
@@ -321,9 +321,9 @@ static bool show_table(struct kl_cli *cli, const json_t *all, const json_t *row)
 
 static bool no_table(struct kl_cli *cli, const struct pattern *want) {
     struct kl_err err;
-    kl_fail(&err, KL_E_NOT_FOUND, "there is no table %.*s%s%.*s", KL_FMT(want->space), want->space.len > 0 ? "." : "",
-        KL_FMT(want->table));
-    kl_err_hint(&err, "\\dt lists the tables.");
+    kl_fail(&err, KL_E_NOT_FOUND, "table \"%.*s%s%.*s\" does not exist", KL_FMT(want->space),
+        want->space.len > 0 ? "." : "", KL_FMT(want->table));
+    kl_err_hint(&err, "Use \\dt to list the tables.");
     kl_cli__complain(cli, &err);
     return false;
 }

@@ -208,7 +208,7 @@ static enum kl_rc put_definition(struct kl_dump *d, struct kl_slice table, struc
     enum kl_rc rc = kl_dump__ask(d->cli, sql, &reply, err);
     const char *text = json_string_value(kl_cli__cell(kl_dump__result(&reply), "create_statement"));
     if (rc == KL_OK && text == NULL) {
-        rc = kl_fail(err, KL_E_CORRUPT, "the server does not say how %.*s was made", KL_FMT(table));
+        rc = kl_fail(err, KL_E_CORRUPT, "the server returned no definition for table %.*s", KL_FMT(table));
     }
     char *definition = kl_xprintf("\n%s;\n", text != NULL ? text : "");
     d->overrides = strstr(definition, "GENERATED ALWAYS AS IDENTITY") != NULL;
@@ -335,7 +335,7 @@ static void put_topics(struct kl_dump *d) {
 static void put_query(struct kl_dump *d, const struct kl_reply *reply, const json_t *row, const char **space) {
     const char *topic = kl_dump__text(reply, row, "topic"), *user = kl_dump__text(reply, row, "user_id");
     if (strcmp(kl_dump__text(reply, row, "state"), "broken") == 0) {
-        kl_buf_printf(&d->out, "-- a query of topic %s is broken, and left out\n", topic);
+        kl_buf_printf(&d->out, "-- skipped a broken standing query of topic %s\n", topic);
         return;
     }
     if (strcmp(*space, kl_dump__text(reply, row, "namespace_id")) != 0) {
@@ -385,7 +385,7 @@ static enum kl_rc write_all(struct kl_dump *d, struct kl_err *err) {
     if (d->cli->o.copy.postgres) {
         return kl_dump__postgres(d, err);
     }
-    kl_buf_printf(&d->out, "-- kalam dump%s%s: run it with kalam -f on an empty server\n", d->only ? " " : "",
+    kl_buf_printf(&d->out, "-- kalam dump%s%s: restore with \"kalam -f FILE\" on an empty server\n", d->only ? " " : "",
         d->only ? d->only : "");
     put_users(d);
     KL_TRY(kl_dump__namespaces(d, err));

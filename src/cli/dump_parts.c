@@ -78,7 +78,7 @@ enum kl_rc kl_dump__namespaces(struct kl_dump *d, struct kl_err *err) {
     kl_reply_deinit(&reply);
     rc = rc == KL_OK ? put_enums(d, err) : rc;
     if (rc == KL_OK && n == 0 && d->only != NULL) {
-        return kl_fail(err, KL_E_NOT_FOUND, "there is no namespace %s", d->only);
+        return kl_fail(err, KL_E_NOT_FOUND, "namespace \"%s\" does not exist", d->only);
     }
     return rc;
 }

@@ -11,14 +11,15 @@
 
 #define FLUSH_BYTES ((size_t)256 << 10)
 
-static const char head[] = "-- kalam dump --postgres: load it into an empty database with psql -f\n"
-                           "-- It grants no rights and makes no users: a user is the role of the same name.\n"
-                           "-- Texts were ordered by their bytes; here the database's collation counts.\n"
-                           "\\set ON_ERROR_STOP on\n"
-                           "SET client_encoding = 'UTF8';\n"
-                           "SET standard_conforming_strings = on;\n"
-                           "SET TIME ZONE 'UTC';\n"
-                           "BEGIN;\n";
+static const char head[] =
+    "-- kalam dump --postgres: load into an empty database with \"psql -f FILE\"\n"
+    "-- This script creates no users and grants no privileges. Each user maps to the role of the same name.\n"
+    "-- KalamDB sorts strings by their bytes, whereas PostgreSQL uses the database's collation.\n"
+    "\\set ON_ERROR_STOP on\n"
+    "SET client_encoding = 'UTF8';\n"
+    "SET standard_conforming_strings = on;\n"
+    "SET TIME ZONE 'UTC';\n"
+    "BEGIN;\n";
 
 /* Objects that dumped expressions may depend on. Each one is created if an expression contains its `word`, unless it
  * already exists, as it does on Supabase. */
@@ -38,7 +39,7 @@ static enum kl_rc put_value(struct kl_buf *out, struct kl_slice text, struct kl_
     for (size_t i = 0; i < text.len; i++) {
         static const char special[] = "\\\n\r\t", letters[] = "\\nrt";
         if (text.ptr[i] == '\0') {
-            return kl_fail(err, KL_E_EXEC, "a text has a NUL character, which PostgreSQL cannot store");
+            return kl_fail(err, KL_E_EXEC, "a string contains a NUL character, which PostgreSQL cannot store");
         }
         const char *at = strchr(special, text.ptr[i]);
         if (at != NULL) {
@@ -155,8 +156,8 @@ static enum kl_rc put_tables(struct kl_dump *d, bool views, struct kl_buf *expre
 
 static void put_expressions(struct kl_dump *d, const struct kl_buf *expressions) {
     kl_buf_puts(&d->out,
-        "\n-- Defaults, checks, policies and views, as they were written. Where PostgreSQL lacks a function or\n"
-        "-- spells a name otherwise, it says so and goes on: mend those statements.\n"
+        "\n-- Defaults, checks, policies and views are copied verbatim. If PostgreSQL lacks a function or uses a\n"
+        "-- different name, psql reports an error and continues. Fix those statements manually.\n"
         "\\set ON_ERROR_STOP off\n");
     for (size_t i = 0; i < KL_LEN(needed); i++) {
         if (memmem(expressions->data, expressions->len, needed[i].word, strlen(needed[i].word)) != NULL) {
@@ -176,7 +177,7 @@ static void put_topics(struct kl_dump *d) {
         const char *id = kl_dump__text(&d->topics, row, "topic_id");
         kl_autofree char *space = kl_xprintf("%.*s", (int)strcspn(id, "."), id);
         if (kl_dump__wants(d, space)) {
-            kl_buf_printf(&d->out, "-- Topic %s has no counterpart.\n", id);
+            kl_buf_printf(&d->out, "-- Topic %s has no equivalent in PostgreSQL.\n", id);
         }
     }
 }

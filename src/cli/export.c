@@ -55,7 +55,8 @@ static enum kl_rc open_rows(struct export *x, struct kl_err *err) {
     }
     KL_TRY(kl_copy__table_parse(text, &p->table, &p->columns, &p->where, err));
     if (p->where.len > 0 && !starts_with_word(p->where, "where")) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "after the table only WHERE can follow, not %.*s", KL_FMT(p->where));
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "expected WHERE after the table name, but found \"%.*s\"", KL_FMT(p->where));
     }
     p->where = kl_slice_from(p->where, p->where.len > 0 ? sizeof("where") - 1 : 0);
     return kl_copy__open_table(p, err);
@@ -131,7 +132,7 @@ static void put_object(struct export *x, const json_t *row) {
 
 static enum kl_rc flush(struct export *x, const char *path, struct kl_err *err) {
     if (x->out.failed) {
-        return kl_fail(err, KL_E_TOO_LARGE, "a row is too large to be written");
+        return kl_fail(err, KL_E_TOO_LARGE, "row is too large to export");
     }
     size_t written = 0;
     if (x->out.len > 0 && x->packed != NULL) {
@@ -194,7 +195,7 @@ static enum kl_rc next_values(struct kl_source *source, struct kl_val *row, stru
         struct kl_slice copy = kl_arena_dup(&x->arena, kl_buf_view(&text));
         kl_buf_deinit(&text);
         if (copy.ptr == NULL) {
-            return kl_fail(err, KL_E_TOO_LARGE, "a row is too large to be written");
+            return kl_fail(err, KL_E_TOO_LARGE, "row is too large to export");
         }
         KL_TRY(kl_val_parse(type, copy, &x->arena, &row[i], err));
     }
@@ -223,7 +224,8 @@ static enum kl_rc write_to(struct export *x, const char *beside, struct kl_err *
     const char *path = x->o->file, *dot = strrchr(path, '.');
     bool packs = dot != NULL && strcasecmp(dot, ".gz") == 0;
     if (x->o->format == KL_COPY_PARQUET) {
-        return packs ? kl_fail(err, KL_E_INVALID_INPUT, "a Parquet file is packed in itself: leave out .gz")
+        return packs ? kl_fail(err, KL_E_INVALID_INPUT,
+                           "Parquet files are already compressed; remove \".gz\" from the file name")
                      : write_parquet(x, beside, err);
     }
     x->packed = packs ? gzopen(beside, "wbe") : NULL;

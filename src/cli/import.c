@@ -47,9 +47,9 @@ static enum kl_rc no_column(
     for (size_t i = 0; i < table->n; i++) {
         kl_buf_printf(&all, "%s%s", i > 0 ? ", " : "", table->all[i].name);
     }
-    kl_fail(
-        err, KL_E_INVALID_INPUT, "%.*s has no column for \"%.100s\" of %s", KL_FMT(m->table), name, m->file.in.name);
-    kl_err_hint(err, "It has %.180s", all.data != NULL ? all.data : "none");
+    kl_fail(err, KL_E_INVALID_INPUT, "table %.*s has no column that matches \"%.100s\" in %s", KL_FMT(m->table), name,
+        m->file.in.name);
+    kl_err_hint(err, "Available columns: %.180s.", all.data != NULL ? all.data : "none");
     kl_buf_deinit(&all);
     return KL_E_INVALID_INPUT;
 }
@@ -70,7 +70,8 @@ static enum kl_rc match(struct import *m, const struct kl_copy_columns *table, s
         if (at == SIZE_MAX) {
             rc = no_column(m, name, table, err);
         } else if (names[at] != NULL) {
-            rc = kl_fail(err, KL_E_INVALID_INPUT, "%s has two columns for %s", m->file.in.name, table->all[at].name);
+            rc = kl_fail(err, KL_E_INVALID_INPUT, "%s has more than one column that matches \"%s\"", m->file.in.name,
+                table->all[at].name);
         } else {
             names[at] = name;
             if (!is_json(m)) {
@@ -126,7 +127,8 @@ static enum kl_rc create_table(struct import *m, struct kl_err *err) {
     bool can_ask = isatty(STDIN_FILENO) && isatty(STDERR_FILENO);
     if (!m->o->yes && !can_ask) {
         kl_buf_deinit(&sql);
-        return kl_fail(err, KL_E_INVALID_INPUT, "without a terminal to ask on, --yes is needed to create the table");
+        return kl_fail(err, KL_E_INVALID_INPUT,
+            "cannot prompt for confirmation without a terminal; use --yes to create the table");
     }
     if (!m->o->yes && !kl_cli__confirm("Create this table?", true)) {
         kl_buf_deinit(&sql);
@@ -172,7 +174,7 @@ static enum kl_rc use_names(struct import *m, const struct kl_copy_columns *tabl
     }
     return m->names.n > 0 ? kl_copy_csv_delimiter(&m->reader, err)
                           : kl_fail(err, KL_E_INVALID_INPUT,
-                                "--no-header needs the names of the columns: \"%.*s (a, b)\"", KL_FMT(m->table));
+                                "--no-header requires a column list, such as \"%.*s (a, b)\"", KL_FMT(m->table));
 }
 
 /* Reads the header line, and saves it for the file of rejected rows. A column list from the user replaces the header's
@@ -192,8 +194,8 @@ static enum kl_rc read_header(struct import *m, struct kl_err *err) {
         struct kl_copy_columns found = m->names;
         m->names = given;
         rc = rc == KL_OK && found.n != given.n
-                 ? kl_fail(err, KL_E_INVALID_INPUT, "%s has %zu columns, and %zu are named", m->file.in.name, found.n,
-                       given.n)
+                 ? kl_fail(err, KL_E_INVALID_INPUT, "%s has %zu columns, but the column list has %zu", m->file.in.name,
+                       found.n, given.n)
                  : rc;
         kl_copy_columns_free(&found);
     }
@@ -253,13 +255,15 @@ static enum kl_rc find_columns(struct import *m, const struct kl_copy_columns *t
         return match(m, table, err);
     }
     if (m->o->create != NULL && m->names.n == 0) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "%s has no rows to make a table of", m->file.in.name);
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "cannot create a table from %s, because it has no rows", m->file.in.name);
     }
     if (m->o->create != NULL) {
         return create_table(m, err);
     }
-    kl_fail(err, KL_E_NOT_FOUND, "there is no table %.*s", KL_FMT(m->table));
-    kl_err_hint(err, "--create shared makes it from the file; --create user, when every user has rows of their own.");
+    kl_fail(err, KL_E_NOT_FOUND, "table \"%.*s\" does not exist", KL_FMT(m->table));
+    kl_err_hint(err,
+        "To create it from the file, use --create shared, or --create user for a table with separate rows per user.");
     return KL_E_NOT_FOUND;
 }
 
@@ -269,7 +273,7 @@ static enum kl_rc prepare(struct import *m, struct kl_err *err) {
     bool found = false;
     KL_TRY(kl_copy__table_parse(kl_slice_str(m->o->table), &m->table, &m->names, &rest, err));
     if (rest.len > 0) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "there is something after the table: %.*s", KL_FMT(rest));
+        return kl_fail(err, KL_E_INVALID_INPUT, "unexpected text after the table name: \"%.*s\"", KL_FMT(rest));
     }
     enum kl_rc rc = kl_copy__read_table(m->cli, m->o->owner, m->table, &table, &found, err);
     rc = rc == KL_OK ? find_columns(m, &table, found, err) : rc;
@@ -293,7 +297,7 @@ static void draw(struct import *m) {
         kl_cli__bar(&out, kl_copy__percent(&m->file));
         kl_buf_puts(&out, "  ");
     }
-    kl_buf_printf(&out, "%llu rows, %.0f a second", (unsigned long long)done,
+    kl_buf_printf(&out, "%llu rows, %.0f rows/s", (unsigned long long)done,
         (double)done * 1000 / (double)KL_MAX(now - m->started_ms, 1));
     fwrite(out.data, 1, out.len, stderr);
     fflush(stderr);
@@ -452,31 +456,32 @@ static void say_end(struct import *m, uint64_t rows, enum kl_rc rc, struct kl_er
     double seconds = (double)(kl_clock_mono_ms() - m->started_ms) / 1000;
     fputs(m->terminal ? "\r\x1b[K" : "", stderr);
     if (m->n_rejected > REASONS) {
-        fprintf(stderr, "%llu more cannot be imported\n", (unsigned long long)(m->n_rejected - REASONS));
+        fprintf(stderr, "%llu more rows were rejected\n", (unsigned long long)(m->n_rejected - REASONS));
     }
     if (m->n_rejected > 0) {
         bool kept = m->rejected != NULL && !ferror(m->rejected);
-        fprintf(stderr, kept ? "%llu rows are kept in %s\n" : "%llu rows are lost: %s cannot be written\n",
+        fprintf(stderr,
+            kept ? "%llu rejected rows were saved to %s\n" : "%llu rejected rows were not saved: could not write %s\n",
             (unsigned long long)m->n_rejected, m->rejected_path);
     }
     if (m->n_existing > 0) {
         fprintf(stderr,
-            "%llu of them have a key that is there already: `kalam import --skip-existing` passes those over\n",
+            "%llu of them have a key that already exists; use `kalam import --skip-existing` to skip such rows\n",
             (unsigned long long)m->n_existing);
     }
     if (rc != KL_OK && m->in_memory) {
-        kl_err_hint(err, "%llu rows are in the table.", (unsigned long long)rows);
+        kl_err_hint(err, "%llu rows were imported.", (unsigned long long)rows);
         return;
     }
     if (rc != KL_OK) {
-        kl_err_hint(err, "%llu rows are in %.*s. The same command with --continue %s goes on from there.",
+        kl_err_hint(err, "%llu rows were imported into %.*s. To resume, run the same command with --continue %s",
             (unsigned long long)rows, (int)KL_MIN(m->table.len, 60), m->table.ptr, m->id);
         return;
     }
     struct kl_buf out = {0};
     kl_buf_printf(&out, "Imported %llu rows into %.*s", (unsigned long long)rows, KL_FMT(m->table));
     if (m->o->skip_existing && m->o->resume == NULL) {
-        kl_buf_printf(&out, ", %llu were there", (unsigned long long)(m->n_read - m->n_rejected - rows));
+        kl_buf_printf(&out, ", %llu already existed", (unsigned long long)(m->n_read - m->n_rejected - rows));
     }
     kl_buf_printf(&out, " (%.1f s, %.0f rows/s)\n", seconds, (double)m->n_read / KL_MAX(seconds, 0.001));
     kl_cli__print(m->cli, &out);

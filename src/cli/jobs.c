@@ -207,7 +207,7 @@ static void draw(struct follow *f) {
         f->drawn = (int)f->running + (f->waiting > 0);
         if (f->waiting > 0) {
             kl_buf_printf(
-                &out, "%zu %swait%s\n", f->waiting, f->running > 0 ? "more " : "", f->waiting == 1 ? "s" : "");
+                &out, "%zu %sjob%s waiting\n", f->waiting, f->running > 0 ? "more " : "", f->waiting == 1 ? "" : "s");
         }
     }
     if (out.len > 0) {
@@ -247,8 +247,8 @@ static enum kl_rc look(struct follow *f, struct kl_err *err) {
 static void say_left(struct follow *f) {
     struct kl_buf out = {0};
     if (f->lines) {
-        kl_buf_printf(&out, "%s%zu job%s on in the background: see \\jobs\n", f->bars ? "\r" : "", f->left,
-            f->left == 1 ? " goes" : "s go"); /* the \r overwrites the ^C that the terminal echoed */
+        kl_buf_printf(&out, "%s%zu job%s still running in the background; see \\jobs\n", f->bars ? "\r" : "", f->left,
+            f->left == 1 ? " is" : "s are"); /* the \r overwrites the ^C that the terminal echoed */
         kl_cli__print(f->cli, &out);
     }
     kl_buf_deinit(&out);

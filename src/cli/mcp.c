@@ -93,7 +93,7 @@ static void put_answer(struct kl_buf *out, struct kl_slice id, const struct kl_c
     kl_arena_init(&arena, 0);
     struct kl_slice said = kl_json_text(kl_json_kind(error) == KL_JSON_OBJECT ? error : body, "message", &arena);
     kl_autofree char *text =
-        kl_xprintf("KalamDB answered with HTTP status %d%s%.*s", response->status, said.len ? ": " : "", KL_FMT(said));
+        kl_xprintf("KalamDB returned HTTP status %d%s%.*s", response->status, said.len ? ": " : "", KL_FMT(said));
     put_error(out, id, INTERNAL_ERROR, kl_slice_str(text));
     kl_arena_deinit(&arena);
 }
@@ -215,12 +215,12 @@ static bool start_call(struct bridge *b, struct kl_slice message) {
  * invalid. */
 static void take_line(struct bridge *b, struct kl_slice line) {
     if (!kl_json_valid(line)) {
-        refuse_line(b, KL_SLICE_NONE, PARSE_ERROR, "The line is no JSON");
+        refuse_line(b, KL_SLICE_NONE, PARSE_ERROR, "line is not valid JSON");
         return;
     }
     struct kl_slice id = member(line, "id"), method = member(line, "method");
     if (kl_json_kind(method) != KL_JSON_STRING) {
-        refuse_line(b, id, INVALID_REQUEST, "A line is one object with a \"method\"");
+        refuse_line(b, id, INVALID_REQUEST, "each line must be a JSON object with a \"method\"");
         return;
     }
     struct kl_slice cancelled = member(member(line, "params"), "requestId");
@@ -233,14 +233,15 @@ static void take_line(struct bridge *b, struct kl_slice line) {
     }
     pthread_mutex_unlock(&b->lock);
     if (!started && id.ptr != NULL) {
-        refuse_line(b, id, INTERNAL_ERROR, "32 calls are under way: wait for one, or cancel it");
+        refuse_line(
+            b, id, INTERNAL_ERROR, "too many calls in progress (maximum 32); wait for one to finish or cancel it");
     }
 }
 
 static void end_line(struct bridge *b) {
     struct kl_slice line = kl_slice_trim(kl_buf_view(&b->line));
     if (b->line.failed) {
-        refuse_line(b, KL_SLICE_NONE, INVALID_REQUEST, "The line is longer than 16 MiB");
+        refuse_line(b, KL_SLICE_NONE, INVALID_REQUEST, "line is longer than 16 MiB");
     } else if (line.len > 0) {
         take_line(b, line);
     }
@@ -291,7 +292,7 @@ static void end_calls(struct bridge *b) {
 bool kl_cli__mcp(struct kl_cli *cli) {
     struct bridge b = {.cli = cli, .lock = PTHREAD_MUTEX_INITIALIZER, .ended = PTHREAD_COND_INITIALIZER};
     if (isatty(STDIN_FILENO)) {
-        fprintf(stderr, "kalam mcp is for programs: it passes lines of JSON-RPC on to %s. Ctrl+D ends it.\n",
+        fprintf(stderr, "kalam mcp is meant for MCP clients: it forwards JSON-RPC lines to %s. Press Ctrl+D to exit.\n",
             kl_client_url(cli->client)->authority);
     }
     kl_buf_init(&b.line, LINE_BYTES);

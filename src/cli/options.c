@@ -4,7 +4,7 @@
 #include <getopt.h>
 #include <limits.h>
 
-const char kl_cli__usage[] = "kalam: SQL and live queries from the command line of KalamDB\n"
+const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for SQL and live queries.\n"
                              "\n"
                              "Usage: kalam [OPTION]...\n"
                              "       kalam import [OPTION]... FILE TABLE\n"
@@ -20,108 +20,113 @@ const char kl_cli__usage[] = "kalam: SQL and live queries from the command line 
                              "       kalam cluster [OPTION]... [can-stop ID|transfer-leader ID|...]\n"
                              "       kalam query SQL, kalam subscribe SQL, kalam connect [URL]\n"
                              "\n"
-                             "Without options it opens a prompt as root on the server of this machine.\n"
-                             "SQL from standard input runs when that is not a terminal.\n"
+                             "Without options, kalam opens a prompt as root on the local server.\n"
+                             "If standard input is not a terminal, kalam runs it as an SQL script.\n"
                              "\n"
-                             "Where to connect\n"
-                             "  -u, --url URL          http://host:port or https://host:port; without a scheme\n"
-                             "                         http for this machine and https for any other;\n"
-                             "                         URL,URL: the next one is used when one fails\n"
-                             "  -H, --host HOST        the same by host (default localhost)\n"
-                             "  -p, --port PORT        and by port (default 8080, with https 443)\n"
-                             "  Without any of them: the variable KALAMDB_URL.\n"
+                             "Connection options:\n"
+                             "  -u, --url URL          server URL: http://host:port or https://host:port; the\n"
+                             "                         default scheme is http for this machine, else https;\n"
+                             "                         separate several URLs with commas for failover\n"
+                             "  -H, --host HOST        server host (default localhost)\n"
+                             "  -p, --port PORT        server port (default 8080, or 443 with https)\n"
+                             "  Without these options, kalam uses KALAMDB_URL if it is set.\n"
                              "\n"
-                             "Who to be\n"
-                             "      --user NAME        log in; asks for the password without --password\n"
-                             "      --password TEXT    password of --user; better in KALAMDB_PASSWORD, where\n"
-                             "                         other users of the machine cannot read it\n"
-                             "      --token TOKEN      access token; or in KALAMDB_TOKEN\n"
-                             "      --provider NAME    log in at an identity provider, in a browser\n"
+                             "Authentication options:\n"
+                             "      --user NAME        log in as this user; prompts for a password if needed\n"
+                             "      --password TEXT    password of the user; prefer KALAMDB_PASSWORD, because\n"
+                             "                         other users of this machine can read command lines\n"
+                             "      --token TOKEN      access token (default KALAMDB_TOKEN)\n"
+                             "      --provider NAME    log in through an identity provider, in a browser\n"
                              "      --callback-port PORT\n"
-                             "                         where the browser comes back to (default 8787)\n"
-                             "  Without any of them: root, by the token file that the server on this machine\n"
-                             "  keeps for its own operating-system user.\n"
+                             "                         local port for the provider's redirect (default 8787)\n"
+                             "  Without these options, kalam logs in as root with the token file that a local\n"
+                             "  server writes for the operating-system user who runs it.\n"
                              "\n"
-                             "What to run\n"
+                             "Execution options:\n"
                              "  -c, --command SQL      run statements and exit\n"
                              "  -f, --file FILE        run a script and exit; - is standard input\n"
-                             "                         Both may be given several times, and run in that order\n"
-                             "      --subscribe SQL    follow a SELECT until Ctrl+C\n"
-                             "      --consume TOPIC    show its messages, old and new, until Ctrl+C\n"
-                             "      --group NAME       consume for this group, and acknowledge what was shown\n"
-                             "      --from PLACE       earliest, latest or an offset: where a new group begins\n"
-                             "      --consume-limit N  end after so many messages\n"
+                             "                         -c and -f can be repeated, and run in the order given\n"
+                             "      --subscribe SQL    run a live query until Ctrl+C\n"
+                             "      --consume TOPIC    show a topic's existing and new messages until Ctrl+C\n"
+                             "      --group NAME       consume in this group and acknowledge the messages\n"
+                             "      --from POSITION    where to start consuming: earliest, latest or an\n"
+                             "                         offset; an existing group keeps its position\n"
+                             "      --consume-limit N  stop after N messages\n"
                              "      --subscription-timeout SECONDS\n"
-                             "                         end a subscription or --consume after that long; 0 is never\n"
-                             "      --timeout SECONDS  give up on a statement after that long; 0 is never\n"
+                             "                         time limit for a live query or consumer (0 for none)\n"
+                             "      --timeout SECONDS  time limit for each statement (0 for none)\n"
                              "\n"
-                             "How to show it\n"
+                             "Output options:\n"
                              "      --format FORMAT    table, json, jsonl or csv (default table)\n"
-                             "      --json             an array of objects for each statement\n"
-                             "      --jsonl            a line with an object for each row\n"
-                             "      --csv              lines of values, the first with the names of columns\n"
-                             "      --no-color         no colours; so does the variable NO_COLOR\n"
+                             "      --json             print a JSON array of objects for each statement\n"
+                             "      --jsonl            print one JSON object per line for each row\n"
+                             "      --csv              print CSV with a header line\n"
+                             "      --no-color         disable colors (or set NO_COLOR)\n"
                              "\n"
-                             "kalam import: rows of a file, or web address, into a table; - is standard input\n"
-                             "      --format FORMAT    csv, tsv, json, jsonl, parquet or text, PostgreSQL's own; else\n"
-                             "                         the file's name says it\n"
-                             "      --create TYPE      make the table from the file: shared, or user, when every\n"
-                             "                         user has rows of their own\n"
-                             "      --yes              do not ask whether that table is right\n"
-                             "      --as USER          rows of this user\n"
-                             "      --skip-existing    leave out rows whose key is there already\n"
-                             "      --continue ID      go on with an import that has stopped\n"
-                             "      --delimiter CHAR   between the values of CSV; else the first line shows it\n"
-                             "      --encoding NAME    of its characters: WIN1252, LATIN1, … (default UTF8; UTF-16\n"
-                             "                         is known by its first bytes)\n"
-                             "      --null TEXT        what stands for NULL in CSV (default nothing)\n"
-                             "      --no-header        the first line of CSV has values; name the columns after the\n"
-                             "                         table: \"chat.messages (id, body)\"\n"
+                             "kalam import: load a file or URL into a table; - is standard input\n"
+                             "      --format FORMAT    csv, tsv, json, jsonl, parquet or text (PostgreSQL's\n"
+                             "                         COPY format); the default depends on the extension\n"
+                             "      --create TYPE      create the table from the file; TYPE is shared, or\n"
+                             "                         user for a table with separate rows per user\n"
+                             "      --yes              create the table without asking for confirmation\n"
+                             "      --as USER          import the rows as this user\n"
+                             "      --skip-existing    skip rows whose primary key already exists\n"
+                             "      --continue ID      resume an interrupted import\n"
+                             "      --delimiter CHAR   CSV delimiter (default: detected from the first line)\n"
+                             "      --encoding NAME    character encoding, such as WIN1252 or LATIN1 (default\n"
+                             "                         UTF8; UTF-16 is detected by its byte order mark)\n"
+                             "      --null TEXT        string that represents NULL in CSV (default empty)\n"
+                             "      --no-header        the CSV file has no header line; list the columns\n"
+                             "                         after the table name: \"chat.messages (id, body)\"\n"
                              "\n"
-                             "kalam export: a table or a query into a file; - is standard output. --format, --as,\n"
-                             "--delimiter, --null and --no-header as above\n"
+                             "kalam export: write a table or a query result to a file; - is standard output\n"
+                             "  Accepts --format, --as, --delimiter, --null and --no-header, like import.\n"
                              "\n"
-                             "kalam dump: users, tables, rows, views and topics as SQL, to be run on another\n"
-                             "server; -o FILE writes it there; --postgres: for PostgreSQL, to be run by psql\n"
+                             "kalam dump: write users, tables, rows, views and topics as an SQL script\n"
+                             "  -o, --output FILE      write to FILE instead of standard output\n"
+                             "      --postgres         write a script for PostgreSQL, to be run with psql\n"
                              "\n"
-                             "kalam types: tables and queries as types\n"
+                             "kalam types: generate type definitions for tables and queries\n"
                              "      --format FORMAT    ts, drizzle or json-schema (default ts)\n"
-                             "  -o, --output FILE      where to write it; only when it has changed\n"
-                             "      --namespace NAME   only its tables\n"
-                             "      --bigint TYPE      BIGINT as string, bigint or number (default string)\n"
-                             "      --queries PATTERN  also the queries in these files, as 'src/**/*.ts'\n"
-                             "      --watch            again whenever something changes, until Ctrl+C\n"
+                             "  -o, --output FILE      write to FILE, but only if its contents would change\n"
+                             "      --namespace NAME   include only the tables of this namespace\n"
+                             "      --bigint TYPE      map BIGINT to string (default), bigint or number\n"
+                             "      --queries PATTERN  include the queries in these files, e.g. 'src/**/*.ts'\n"
+                             "      --watch            regenerate after every change, until Ctrl+C\n"
                              "\n"
-                             "kalam ui: the console in a browser, logged in as root. On the server's machine\n"
+                             "kalam ui: open the web console as root; run this on the server's machine\n"
                              "\n"
-                             "kalam token: tokens by which an agent works with the data of one user\n"
-                             "      --for USER         whose data (default: one's own)\n"
-                             "      --scope LIST       of read, write, write:shared, define and topic\n"
-                             "      --expires TIME     as 12h, 30d or never\n"
-                             "      --namespace NAME   where its tables are looked for\n"
-                             "      --max-reads N      rows that it may read an hour\n"
-                             "      --max-writes N     and write\n"
+                             "kalam token: manage tokens that give an agent access to one user's data\n"
+                             "      --for USER         user the token acts for (default: the current user)\n"
+                             "      --scope LIST       any of read, write, write:shared, define and topic,\n"
+                             "                         separated by commas\n"
+                             "      --expires TIME     lifetime of the token, such as 12h, 30d or never\n"
+                             "      --namespace NAME   namespace for the agent's unqualified table names\n"
+                             "      --max-reads N      maximum number of rows read per hour\n"
+                             "      --max-writes N     maximum number of rows written per hour\n"
                              "\n"
-                             "kalam show-users: all accounts, with the rows and bytes that each one stores\n"
+                             "kalam show-users: list all accounts, with the rows and bytes that each stores\n"
                              "\n"
-                             "kalam show-storage: the size of each table, or of the rows of one user in it\n"
+                             "kalam show-storage: show the size of each table, or of one user's rows in it\n"
                              "\n"
                              "kalam delete-user: drop an account; its data is erased after the grace period\n"
-                             "      --immediately      erase it now; this cannot be undone\n"
+                             "      --immediately      erase the data now; this cannot be undone\n"
                              "\n"
-                             "USER is a user id or an e-mail address.\n"
+                             "USER is a user id or an email address.\n"
                              "\n"
-                             "kalam mcp: an MCP server on standard input and output, for clients that start a\n"
-                             "program. The agent's token is in KALAMDB_TOKEN\n"
+                             "kalam mcp: run an MCP server on standard input and output, for clients that\n"
+                             "launch a program. Set KALAMDB_TOKEN to the agent's token.\n"
                              "\n"
-                             "kalam cluster: the servers; can-stop ID fails when that one must not be stopped\n"
-                             "now, and says why; anything else is run as a CLUSTER statement\n"
+                             "kalam cluster: list the nodes of the cluster. \"can-stop ID\" fails and prints the\n"
+                             "reason if that node cannot be stopped safely. Any other arguments are run as a\n"
+                             "CLUSTER statement.\n"
                              "\n"
+                             "General options:\n"
                              "  -v, --version          print the version and exit\n"
-                             "      --help             print this and exit\n"
+                             "      --help             print this help and exit\n"
                              "\n"
-                             "Exit code: 0 all statements succeeded, 1 one failed, 2 wrong usage,\n"
-                             "130 interrupted. At the prompt, \\? lists its commands.\n";
+                             "Exit status: 0 on success, 1 on failure, 2 on a usage error, 130 if interrupted.\n"
+                             "At the prompt, type \\? for a list of commands.\n";
 
 enum {
     OPT_USER = 256,
@@ -231,7 +236,7 @@ const char *kl_cli__format_name(enum kl_cli_format format) {
 static enum kl_rc parse_seconds(const char *name, int *ret_ms, struct kl_err *err) {
     double seconds = 0;
     if (!kl_parse_double(kl_slice_str(optarg), &seconds) || !(seconds >= 0 && seconds <= INT_MAX / 1000)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "%s wants a number of seconds, not \"%s\"", name, optarg);
+        return kl_fail(err, KL_E_INVALID_INPUT, "%s requires a number of seconds, not \"%s\"", name, optarg);
     }
     *ret_ms = seconds > 0 && seconds < 0.001 ? 1 : (int)(seconds * 1000);
     return KL_OK;
@@ -240,7 +245,7 @@ static enum kl_rc parse_seconds(const char *name, int *ret_ms, struct kl_err *er
 static enum kl_rc parse_port(const char *name, int *ret, struct kl_err *err) {
     int64_t port = 0;
     if (!kl_parse_i64(kl_slice_str(optarg), &port) || port < 1 || port > 65535) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "%s wants a number from 1 to 65535, not \"%s\"", name, optarg);
+        return kl_fail(err, KL_E_INVALID_INPUT, "%s requires a number from 1 to 65535, not \"%s\"", name, optarg);
     }
     *ret = (int)port;
     return KL_OK;
@@ -248,7 +253,7 @@ static enum kl_rc parse_port(const char *name, int *ret, struct kl_err *err) {
 
 static enum kl_rc parse_limit(const char *name, const char *of, int64_t *ret, struct kl_err *err) {
     if (!kl_parse_i64(kl_slice_str(optarg), ret) || *ret <= 0) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "%s wants a number of %s, not \"%s\"", name, of, optarg);
+        return kl_fail(err, KL_E_INVALID_INPUT, "%s requires a positive number of %s, not \"%s\"", name, of, optarg);
     }
     return KL_OK;
 }
@@ -259,14 +264,14 @@ static enum kl_rc parse_from(const char **ret, struct kl_err *err) {
     bool valid = strcmp(optarg, "earliest") == 0 || strcmp(optarg, "latest") == 0 ||
                  (optarg[0] >= '0' && optarg[0] <= '9' && kl_parse_i64(kl_slice_str(optarg), &offset));
     if (!valid) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "--from is earliest, latest or an offset, not \"%s\"", optarg);
+        return kl_fail(err, KL_E_INVALID_INPUT, "--from must be earliest, latest or an offset, not \"%s\"", optarg);
     }
     return KL_OK;
 }
 
 static enum kl_rc add_run(struct kl_cli_options *o, bool is_file, struct kl_err *err) {
     if (o->n_runs == KL_LEN(o->runs)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "at most %zu --command and --file can be given", KL_LEN(o->runs));
+        return kl_fail(err, KL_E_INVALID_INPUT, "too many --command and --file options (maximum %zu)", KL_LEN(o->runs));
     }
     o->runs[o->n_runs].text = optarg;
     o->runs[o->n_runs++].is_file = is_file;
@@ -306,7 +311,7 @@ static enum kl_rc parse_copy_format(struct kl_copy_options *c, struct kl_err *er
     c->format_given = true;
     if (!kl_cli__copy_format(optarg, &c->format) || strchr(optarg, '.') != NULL) {
         return kl_fail(
-            err, KL_E_INVALID_INPUT, "--format is csv, tsv, json, jsonl, parquet or text, not \"%s\"", optarg);
+            err, KL_E_INVALID_INPUT, "--format must be csv, tsv, json, jsonl, parquet or text, not \"%s\"", optarg);
     }
     return KL_OK;
 }
@@ -316,7 +321,7 @@ static enum kl_rc parse_create(const char **ret, struct kl_err *err) {
     int at;
     *ret = optarg;
     if (!find_name(names, optarg, &at)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "--create is shared or user, not \"%s\"", optarg);
+        return kl_fail(err, KL_E_INVALID_INPUT, "--create must be shared or user, not \"%s\"", optarg);
     }
     return KL_OK;
 }
@@ -326,7 +331,7 @@ static enum kl_rc parse_delimiter(char *ret, struct kl_err *err) {
     *ret = tab ? '\t' : optarg[0];
     bool valid = tab || (strlen(optarg) == 1 && strchr("\"\n\r", optarg[0]) == NULL);
     if (!valid) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "--delimiter is one character, not \"%s\"", optarg);
+        return kl_fail(err, KL_E_INVALID_INPUT, "--delimiter must be a single character, not \"%s\"", optarg);
     }
     return KL_OK;
 }
@@ -348,7 +353,8 @@ static enum kl_rc take_copy_option(struct kl_copy_options *c, int which, struct 
     case OPT_CONTINUE:
         c->resume = optarg;
         if (strlen(optarg) > 32 || strspn(optarg, "0123456789abcdef-") != strlen(optarg)) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "--continue wants what the import has printed, not \"%s\"", optarg);
+            return kl_fail(err, KL_E_INVALID_INPUT,
+                "--continue requires the id printed by the interrupted import, not \"%s\"", optarg);
         }
         return KL_OK;
     case OPT_DELIMITER:
@@ -378,12 +384,12 @@ static enum kl_rc parse_format(struct kl_cli_options *o, struct kl_err *err) {
         bool known = find_name(types, optarg, &at);
         o->types.format = (enum kl_types_format)at;
         if (!known) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "--format is ts, drizzle or json-schema, not \"%s\"", optarg);
+            return kl_fail(err, KL_E_INVALID_INPUT, "--format must be ts, drizzle or json-schema, not \"%s\"", optarg);
         }
         return KL_OK;
     }
     if (!kl_cli__format_parse(optarg, &o->format)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "--format is table, json, jsonl or csv, not \"%s\"", optarg);
+        return kl_fail(err, KL_E_INVALID_INPUT, "--format must be table, json, jsonl or csv, not \"%s\"", optarg);
     }
     return KL_OK;
 }
@@ -393,14 +399,14 @@ static enum kl_rc parse_bigint(const char **ret, struct kl_err *err) {
     int at;
     *ret = optarg;
     if (!find_name(names, optarg, &at)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "--bigint is string, bigint or number, not \"%s\"", optarg);
+        return kl_fail(err, KL_E_INVALID_INPUT, "--bigint must be string, bigint or number, not \"%s\"", optarg);
     }
     return KL_OK;
 }
 
 static enum kl_rc add_queries(struct kl_types_options *t, struct kl_err *err) {
     if (t->n_queries == KL_LEN(t->queries)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "at most %zu --queries can be given", KL_LEN(t->queries));
+        return kl_fail(err, KL_E_INVALID_INPUT, "too many --queries options (maximum %zu)", KL_LEN(t->queries));
     }
     t->queries[t->n_queries++] = optarg;
     return KL_OK;
@@ -515,32 +521,32 @@ static enum kl_rc check_together(const struct kl_cli_options *o, struct kl_err *
     const struct kl_types_options *t = &o->types;
     size_t runs = (o->n_runs > 0) + (o->subscribe != NULL) + (o->consume != NULL);
     if ((t->wanted || o->ui || o->n_cluster > 0 || o->copy.way != KL_COPY_NOTHING) && runs > 0) {
-        text = "types, ui, cluster, import, export and dump take no statements";
+        text = "types, ui, cluster, import, export and dump do not accept statements";
     } else if (o->ui && (o->user || o->token || o->provider)) {
-        text = "ui is for root on the server's machine; others log in at the server's address, /ui";
+        text = "ui only logs in as root on the server's machine; to log in as another user, open /ui on the server";
     } else if (!t->wanted && ((t->output && o->copy.way != KL_COPY_DUMP) || (t->namespace_id && !o->agent.wanted) ||
                                  t->bigint || t->n_queries > 0 || t->watch)) {
-        text = "--output, --namespace, --bigint, --queries and --watch are for kalam types";
+        text = "--output, --namespace, --bigint, --queries and --watch are options of kalam types";
     } else if (o->copy.postgres && o->copy.way != KL_COPY_DUMP) {
-        text = "--postgres is for kalam dump";
+        text = "--postgres is an option of kalam dump";
     } else if (t->wanted && t->format != KL_TYPES_TS && t->n_queries > 0) {
-        text = "--queries needs --format ts";
+        text = "--queries requires --format ts";
     } else if (t->wanted && t->watch && !t->output) {
-        text = "--watch needs --output";
+        text = "--watch requires --output";
     } else if (o->url && (o->host || o->port)) {
-        text = "--url already says host and port";
+        text = "--url cannot be combined with --host or --port";
     } else if (runs > 1) {
-        text = "--subscribe and --consume exclude each other, and --command and --file";
+        text = "--subscribe and --consume cannot be combined with each other, --command or --file";
     } else if (!o->consume && (o->group || o->from || o->consume_limit > 0)) {
-        text = "--group, --from and --consume-limit need --consume";
+        text = "--group, --from and --consume-limit require --consume";
     } else if (o->token && o->user) {
-        text = "--token and --user exclude each other";
+        text = "--token cannot be combined with --user";
     } else if (o->provider && (o->token || o->user)) {
-        text = "--provider stands in place of --user and --token";
+        text = "--provider cannot be combined with --user or --token";
     } else if (o->callback_port && !o->provider) {
-        text = "--callback-port needs --provider";
+        text = "--callback-port requires --provider";
     } else if (o->password && !o->user) {
-        text = "--password needs --user";
+        text = "--password requires --user";
     }
     return text ? kl_fail(err, KL_E_INVALID_INPUT, "%s", text) : KL_OK;
 }
@@ -550,18 +556,18 @@ static enum kl_rc check_agent(const struct kl_cli_options *o, struct kl_err *err
     const struct kl_token_options *a = &o->agent;
     const char *text = NULL;
     if ((a->wanted || o->mcp) && (o->n_runs > 0 || o->subscribe || o->consume)) {
-        text = "token and mcp take no statements";
+        text = "token and mcp do not accept statements";
     } else if (o->mcp && (o->user || o->provider)) {
-        text = "mcp takes the token of an agent, in KALAMDB_TOKEN, and no login";
+        text = "mcp does not accept --user or --provider; set KALAMDB_TOKEN to an agent token";
     } else if (a->wanted && a->verb == KL_TOKEN_NO_VERB) {
-        text = "token wants create, list or drop";
+        text = "token requires create, list or drop";
     } else if (a->verb == KL_TOKEN_DROP && a->name == NULL) {
-        text = "token drop wants the name or the id of a token";
+        text = "token drop requires the name or id of a token";
     } else if (a->user && !a->wanted) {
-        text = "--for is for kalam token";
+        text = "--for is an option of kalam token";
     } else if (a->verb != KL_TOKEN_CREATE &&
                (a->scope || a->expires || a->max_reads || a->max_writes || (a->wanted && o->types.namespace_id))) {
-        text = "--scope, --expires, --namespace, --max-reads and --max-writes are for kalam token create";
+        text = "--scope, --expires, --namespace, --max-reads and --max-writes are options of kalam token create";
     }
     return text ? kl_fail(err, KL_E_INVALID_INPUT, "%s", text) : KL_OK;
 }
@@ -572,7 +578,7 @@ static enum kl_rc check_users(const struct kl_cli_options *o, struct kl_err *err
         return kl_fail(err, KL_E_INVALID_INPUT, "show-users, show-storage and delete-user do not accept statements");
     }
     if (u->command == KL_USERS_DELETE && u->user == NULL) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "delete-user requires a user id or an e-mail address");
+        return kl_fail(err, KL_E_INVALID_INPUT, "delete-user requires a user id or an email address");
     }
     if (u->immediately && u->command != KL_USERS_DELETE) {
         return kl_fail(err, KL_E_INVALID_INPUT, "--immediately requires delete-user");
@@ -589,17 +595,18 @@ static enum kl_rc check_copy(struct kl_copy_options *c, struct kl_err *err) {
         if (words) {
             return kl_fail(err, KL_E_INVALID_INPUT,
                 "--create, --yes, --as, --skip-existing, --continue, --delimiter, --encoding, "
-                "--null and --no-header are for kalam import and export");
+                "--null and --no-header are options of kalam import and export");
         }
         return KL_OK;
     }
     if (c->way == KL_COPY_EXPORT && (c->create || c->yes || c->skip_existing || c->resume || c->encoding)) {
         return kl_fail(err, KL_E_INVALID_INPUT,
-            "--create, --yes, --skip-existing, --continue and --encoding are for kalam import");
+            "--create, --yes, --skip-existing, --continue and --encoding are options of kalam import");
     }
     if (c->table == NULL || c->file == NULL) {
         return kl_fail(err, KL_E_INVALID_INPUT,
-            c->way == KL_COPY_IMPORT ? "import wants a file and a table" : "export wants a table or query, and a file");
+            c->way == KL_COPY_IMPORT ? "import requires a file and a table"
+                                     : "export requires a table or query, and a file");
     }
     bool known = c->format_given || kl_cli__copy_format(c->file, &c->format);
     c->no_header = c->no_header || c->format == KL_COPY_TEXT;
@@ -611,7 +618,7 @@ static enum kl_rc check_copy(struct kl_copy_options *c, struct kl_err *err) {
         name = c->way == KL_COPY_IMPORT ? "standard input" : "standard output";
     }
     return kl_fail(err, KL_E_INVALID_INPUT,
-        "%s: say what it is by --format csv, tsv, json, jsonl, parquet or text, or by such an ending", name);
+        "%s: unknown file format; use a file extension or --format csv, tsv, json, jsonl, parquet or text", name);
 }
 
 /* Handles `kalam query SQL`, `kalam subscribe SQL` and `kalam connect [URL]`, which are aliases for --command,
@@ -720,7 +727,7 @@ enum kl_rc kl_cli__options_parse(int argc, char **argv, struct kl_cli_options *r
             break;
         }
         if (which == ':') {
-            return kl_fail(err, KL_E_INVALID_INPUT, "%s needs a value", argv[at]);
+            return kl_fail(err, KL_E_INVALID_INPUT, "option %s requires a value", argv[at]);
         }
         if (which == '?') {
             return kl_fail(err, KL_E_INVALID_INPUT, "unknown or ambiguous option %s", argv[at]);
@@ -735,7 +742,7 @@ enum kl_rc kl_cli__options_parse(int argc, char **argv, struct kl_cli_options *r
     }
     if (o.object != NULL && o.object != &o.url) {
         return kl_fail(
-            err, KL_E_INVALID_INPUT, "%s wants a statement", o.object == &o.subscribe ? "subscribe" : "query");
+            err, KL_E_INVALID_INPUT, "%s requires a statement", o.object == &o.subscribe ? "subscribe" : "query");
     }
     o.object = NULL;
     if (!o.help && !o.version) {

@@ -82,7 +82,7 @@ static void put(struct kl_cli *cli, struct kl_slice text) {
 void kl_cli__print(struct kl_cli *cli, struct kl_buf *out) {
     if (out->failed) {
         struct kl_err err;
-        kl_fail(&err, KL_E_TOO_LARGE, "the result is too large to be shown in this format");
+        kl_fail(&err, KL_E_TOO_LARGE, "the result is too large to display in this format");
         kl_cli__complain(cli, &err);
     } else if (!cli->out_failed) {
         put(cli, kl_buf_view(out));

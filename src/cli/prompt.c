@@ -314,9 +314,9 @@ static bool handle_word(struct prompt *p, struct kl_slice line) {
     }
     if (command != NULL) {
         struct kl_buf out = {0};
-        kl_buf_puts(&out, "This line belongs to the statement above, which is still open. Ctrl+C drops it");
+        kl_buf_puts(&out, "This line continues the unfinished statement above. Press Ctrl+C to discard it");
         kl_buf_printf(
-            &out, is_in_quotes(p) ? ".\n" : ", %s %s.\n", command, command[1] == 'q' ? "leaves" : "shows the help");
+            &out, is_in_quotes(p) ? ".\n" : ", or type %s to %s.\n", command, command[1] == 'q' ? "quit" : "get help");
         kl_cli__print(p->cli, &out);
         kl_buf_deinit(&out);
     }
@@ -352,7 +352,7 @@ int kl_cli__prompt(struct kl_cli *cli) {
     struct prompt p = {.cli = cli};
     kl_buf_init(&p.text, MAX_STATEMENT);
     if (!prompt_open(&p)) {
-        fprintf(stderr, "kalam: the terminal cannot be used for editing\n");
+        fprintf(stderr, "kalam: could not initialize line editing on this terminal\n");
         return 1;
     }
     while (!cli->quit && !cli->out_failed) {
@@ -371,7 +371,7 @@ int kl_cli__prompt(struct kl_cli *cli) {
         }
         kl_buf_append(&p.text, line, (size_t)count);
         if (p.text.failed) {
-            fprintf(stderr, "kalam: a statement is at most 64 MiB\n");
+            fprintf(stderr, "kalam: statement is longer than 64 MiB\n");
             kl_buf_clear(&p.text);
             continue;
         }

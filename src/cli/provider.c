@@ -68,11 +68,11 @@ static enum kl_rc send_browser(struct kl_cli *cli, const struct login *l, int li
     const char *url = json_string_value(json_object_get(answer, "url"));
     const char *message = json_string_value(json_object_get(answer, "message"));
     if (url && is_plain_address(url)) {
-        fprintf(stderr, "Log in at this address, in a browser on this machine:\n%s\n", url);
+        fprintf(stderr, "To log in, open this URL in a browser on this machine:\n%s\n", url);
         kl_cli__open_browser(url, listener);
     } else {
-        rc = kl_fail(
-            err, KL_E_INVALID_CREDENTIALS, "login refused: %.300s", message ? message : "the server gave no address");
+        rc = kl_fail(err, KL_E_INVALID_CREDENTIALS, "login failed: %.300s",
+            message ? message : "the server returned no authorization URL");
     }
     json_decref(answer);
     return rc;
@@ -140,7 +140,8 @@ static bool answer_browser(int listener, struct login *l) {
     }
     dprintf(fd, "HTTP/1.1 %s\r\nContent-Type: text/plain\r\nCache-Control: no-store\r\nConnection: close\r\n\r\n%s\n",
         is_ours ? "200 OK" : "404 Not Found",
-        is_ours ? "Go back to kalam. This page can be closed." : "This is not the login that kalam waits for.");
+        is_ours ? "You can close this page and return to kalam."
+                : "This request does not match the login that kalam is waiting for.");
     close(fd);
     kl_buf_deinit(&state);
     return is_ours;
@@ -152,17 +153,17 @@ static enum kl_rc await_code(int listener, struct login *l, struct kl_err *err) 
     for (int64_t end = kl_clock_mono_ms() + PATIENCE_MS, left = PATIENCE_MS; left > 0;
          left = end - kl_clock_mono_ms()) {
         if (kl_cli__interrupted()) {
-            return kl_fail(err, KL_E_CANCELLED, "the login was given up");
+            return kl_fail(err, KL_E_CANCELLED, "login canceled");
         }
         if (poll(wait, KL_LEN(wait), (int)left) > 0 && wait[0].revents && answer_browser(listener, l)) {
             if (l->code.len > 0) {
                 return KL_OK;
             }
-            return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the provider has refused the login: %.*s",
+            return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the identity provider rejected the login: %.*s",
                 KL_FMT(kl_buf_view(&l->error)));
         }
     }
-    kl_fail(err, KL_E_TIMEOUT, "the browser has not come back within five minutes");
+    kl_fail(err, KL_E_TIMEOUT, "timed out after five minutes waiting for the browser login");
     kl_err_hint(err, "The provider must allow the redirect to %s", l->redirect_uri);
     return KL_E_TIMEOUT;
 }
@@ -185,7 +186,7 @@ enum kl_rc kl_cli__provider_login(struct kl_cli *cli, struct kl_err *err) {
     int listener = kl_cli__listen(port);
     if (listener < 0) {
         kl_fail(err, KL_E_IO, "cannot listen for the browser on port %d: %s", port, strerror(errno));
-        kl_err_hint(err, "--callback-port names another one, which the provider must allow.");
+        kl_err_hint(err, "Use --callback-port to choose another port that the provider allows.");
         return KL_E_IO;
     }
     make_secrets(&l);

@@ -176,12 +176,11 @@ void kl_cli__show_refusal(
         .code = reply->code, .message = reply->message, .hint = reply->hint, .place = SIZE_MAX, .name = source->name};
     if (reply->http_status == 401 && failure.hint == NULL) {
         if (cli->local_token) {
-            failure.hint = "The token file of this machine is not the one of this "
-                           "server; log in with --user NAME.";
+            failure.hint = "The local token file does not belong to this server. Log in with --user NAME.";
         } else if (cli->o.user != NULL) {
-            failure.hint = "The login is not valid any more; start kalam again.";
+            failure.hint = "The login is no longer valid. Restart kalam to log in again.";
         } else {
-            failure.hint = "The token is not one of this server, or has expired.";
+            failure.hint = "The token has expired or was not issued by this server.";
         }
     }
     if (source->all.len > 0) {
@@ -218,10 +217,10 @@ void kl_cli__show_no_answer(struct kl_cli *cli, enum kl_rc rc, struct kl_err *er
     bool unsent = strncmp(err->msg, "cannot connect", 14) == 0;
     if (rc == KL_E_CANCELLED) {
         if (!(sql.len > 6 && kl_slice_ieq_str(kl_slice(sql.ptr, 6), "select"))) {
-            kl_err_hint(err, "What it changes may have been changed already.");
+            kl_err_hint(err, "The statement may have taken effect already.");
         }
     } else if (!unsent && (rc == KL_E_IO || rc == KL_E_TIMEOUT)) {
-        kl_err_hint(err, "Whether the statement took effect is not known.");
+        kl_err_hint(err, "The statement may or may not have taken effect.");
     }
     failure.hint = err->hint;
     if (invalid < sql.len || source->name != NULL) {

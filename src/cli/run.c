@@ -25,7 +25,7 @@ static bool follow_subscription(struct kl_cli *cli, const json_t *result) {
     bool ok = false;
     if (sql == NULL) {
         struct kl_err err;
-        kl_fail(&err, KL_E_CORRUPT, "the server's answer to SUBSCRIBE TO has no statement to follow");
+        kl_fail(&err, KL_E_CORRUPT, "the server's response to SUBSCRIBE TO contains no query");
         kl_cli__complain(cli, &err);
     } else {
         json_t *options = json_object_get(subscription, "options");
@@ -161,8 +161,9 @@ static bool agrees_to_drop(struct kl_cli *cli, struct kl_slice sql) {
         const char *tables = json_string_value(kl_cli__cell(result, "tables"));
         const char *rows = json_string_value(kl_cli__cell(result, "rows"));
         if (tables != NULL && rows != NULL && strcmp(tables, "0") != 0) {
-            char *question = kl_xprintf("%.*s has %s table%s with about %s row%s of all users. Drop everything?",
-                KL_FMT(name), tables, strcmp(tables, "1") == 0 ? "" : "s", rows, strcmp(rows, "1") == 0 ? "" : "s");
+            char *question =
+                kl_xprintf("Namespace %.*s contains %s table%s with about %s row%s across all users. Drop everything?",
+                    KL_FMT(name), tables, strcmp(tables, "1") == 0 ? "" : "s", rows, strcmp(rows, "1") == 0 ? "" : "s");
             agrees = kl_cli__confirm(question, false);
             free(question);
         }
@@ -265,7 +266,7 @@ static enum kl_rc read_all(int fd, const char *name, struct kl_buf *ret, struct 
         }
         kl_buf_append(ret, bytes, (size_t)n);
         if (ret->failed) {
-            return kl_fail(err, KL_E_TOO_LARGE, "%s: a script is at most 1 GiB", name);
+            return kl_fail(err, KL_E_TOO_LARGE, "%s: script is larger than 1 GiB", name);
         }
     }
 }
@@ -273,7 +274,7 @@ static enum kl_rc read_all(int fd, const char *name, struct kl_buf *ret, struct 
 bool kl_cli__run_file(struct kl_cli *cli, const char *path) {
     struct kl_err err;
     if (cli->include_depth == MAX_INCLUDE) {
-        kl_fail(&err, KL_E_INVALID_INPUT, "%s: scripts include each other more than %d deep", path, MAX_INCLUDE);
+        kl_fail(&err, KL_E_INVALID_INPUT, "%s: scripts are nested more than %d levels deep", path, MAX_INCLUDE);
         kl_cli__complain(cli, &err);
         return false;
     }

@@ -90,10 +90,9 @@ static enum kl_rc not_running(struct kl_cli *cli, struct kl_err *err) {
     enum kl_rc rc = kl_client_connect(cli->client, err);
     const struct kl_url *url = kl_client_url(cli->client);
     if (rc == KL_E_IO && url->tls) {
-        kl_err_hint(err, "If the server speaks plain HTTP, write -u http://%.120s", url->authority);
+        kl_err_hint(err, "If the server does not use TLS, connect with -u http://%.120s", url->authority);
     } else if (rc == KL_E_IO || rc == KL_E_TIMEOUT) {
-        kl_err_hint(err, "Is the server running? Start kalamdb-server, or name another place with "
-                         "-u, -H or -p.");
+        kl_err_hint(err, "Is the server running? Start kalamdb-server, or specify another address with -u, -H or -p.");
     }
     return rc;
 }
@@ -103,15 +102,15 @@ static enum kl_rc not_running(struct kl_cli *cli, struct kl_err *err) {
 static enum kl_rc use_local_token(struct kl_cli *cli, struct kl_err *err) {
     const struct kl_url *url = kl_client_remote_url(cli->client);
     if (url != NULL && cli->o.ui) {
-        kl_fail(err, KL_E_INVALID_CREDENTIALS, "%s is another machine, where kalam ui cannot log in", url->authority);
-        kl_err_hint(err, "Open %s://%s/ui in a browser, with your name and password.", url->tls ? "https" : "http",
-            url->authority);
+        kl_fail(err, KL_E_INVALID_CREDENTIALS, "kalam ui cannot log in to the remote server %s", url->authority);
+        kl_err_hint(err, "Open %s://%s/ui in a browser, and log in with your user name and password.",
+            url->tls ? "https" : "http", url->authority);
         return KL_E_INVALID_CREDENTIALS;
     }
     if (url != NULL) {
-        kl_fail(err, KL_E_INVALID_CREDENTIALS, "a user is needed to connect to %s", url->authority);
-        kl_err_hint(err, "Give --user NAME or --token TOKEN. Only a server on this machine lets "
-                         "its owner in without.");
+        kl_fail(err, KL_E_INVALID_CREDENTIALS, "credentials are required to connect to %s", url->authority);
+        kl_err_hint(
+            err, "Use --user NAME or --token TOKEN. Only the owner of a local server can connect without credentials.");
         return KL_E_INVALID_CREDENTIALS;
     }
     KL_TRY(not_running(cli, err)); /* connect first: a stopped server is the likely cause of a missing token */
@@ -124,8 +123,9 @@ static enum kl_rc use_local_token(struct kl_cli *cli, struct kl_err *err) {
     kl_cli__token_paths(port, paths);
     kl_fail(err, KL_E_INVALID_CREDENTIALS, "no local root token for port %d: neither %.150s nor %.150s can be read",
         port, paths[0][0] ? paths[0] : "$XDG_RUNTIME_DIR (not set)", paths[1]);
-    kl_err_hint(err, "Run kalam as the operating-system user that runs the server (a service: sudo kalam), or log in "
-                     "with --user NAME.");
+    kl_err_hint(err,
+        "Run kalam as the operating-system user that runs the server (for a system service, use sudo kalam), "
+        "or log in with --user NAME.");
     return KL_E_INVALID_CREDENTIALS;
 }
 
@@ -172,8 +172,8 @@ static enum kl_rc login(struct kl_cli *cli, struct kl_err *err) {
         char question[200];
         snprintf(question, sizeof(question), "Password for %.100s: ", cli->o.user);
         if (!ask_secret(question, typed, sizeof(typed))) {
-            kl_fail(err, KL_E_INVALID_CREDENTIALS, "no password for user %s", cli->o.user);
-            kl_err_hint(err, "Without a terminal to ask on, set KALAMDB_PASSWORD or give --password.");
+            kl_fail(err, KL_E_INVALID_CREDENTIALS, "no password supplied for user \"%s\"", cli->o.user);
+            kl_err_hint(err, "If there is no terminal for a prompt, set KALAMDB_PASSWORD or use --password.");
             return KL_E_INVALID_CREDENTIALS;
         }
         password = typed;
@@ -221,8 +221,8 @@ enum kl_rc kl_cli__connect(struct kl_cli *cli, struct kl_err *err) {
         return not_running(cli, err);
     }
     if (cli->o.mcp) {
-        kl_fail(err, KL_E_INVALID_CREDENTIALS, "kalam mcp needs the token of an agent in KALAMDB_TOKEN");
-        kl_err_hint(err, "kalam token create --for USER makes one.");
+        kl_fail(err, KL_E_INVALID_CREDENTIALS, "kalam mcp requires an agent token in KALAMDB_TOKEN");
+        kl_err_hint(err, "Create one with \"kalam token create --for USER\".");
         return KL_E_INVALID_CREDENTIALS;
     }
     if (cli->o.user != NULL) {
@@ -308,9 +308,10 @@ static enum kl_rc query(struct kl_cli *cli, struct kl_slice sql, bool typed, str
         .reads = cli->transaction == NULL && reads(sql),
         .keep_transaction = typed,
         .transaction_id = typed ? cli->transaction : NULL};
-    enum kl_rc rc = files.n > 0 && q.transaction_id != NULL
-                        ? kl_fail(err, KL_E_UNSUPPORTED, "a statement with files takes no part in a transaction")
-                        : send_query(cli, q, &files, ret, err);
+    enum kl_rc rc =
+        files.n > 0 && q.transaction_id != NULL
+            ? kl_fail(err, KL_E_UNSUPPORTED, "a statement that uploads files cannot run inside a transaction block")
+            : send_query(cli, q, &files, ret, err);
     kl_cli__files_deinit(&files);
     return rc;
 }
@@ -355,7 +356,7 @@ bool kl_cli__end_transaction(struct kl_cli *cli) {
         kl_reply_deinit(&reply);
     }
     if (forgotten) {
-        kl_fail(&err, KL_E_EXEC, "the last transaction has no COMMIT, and was rolled back");
+        kl_fail(&err, KL_E_EXEC, "the last transaction was rolled back because it has no COMMIT");
         kl_cli__complain(cli, &err);
     }
     if (failed) {

@@ -259,7 +259,7 @@ static enum kl_rc parse_option(struct scan *s, json_t *options, struct kl_err *e
     }
     if (key == NULL) {
         kl_fail(err, KL_E_INVALID_SQL, "unknown option \"%.*s\"", KL_FMT(name));
-        kl_err_hint(err, "OPTIONS takes last_rows, batch_size and from.");
+        kl_err_hint(err, "Valid options are last_rows, batch_size and from.");
         return KL_E_INVALID_SQL;
     }
     skip_blank(s);
@@ -275,7 +275,8 @@ static enum kl_rc parse_option(struct scan *s, json_t *options, struct kl_err *e
     }
     int64_t number = 0;
     if (!kl_parse_i64(value, &number) || number < 0) {
-        return kl_fail(err, KL_E_INVALID_SQL, "option %s wants a whole number, not \"%.*s\"", key, KL_FMT(value));
+        return kl_fail(
+            err, KL_E_INVALID_SQL, "option %s requires a nonnegative integer, not \"%.*s\"", key, KL_FMT(value));
     }
     bool seq = strcmp(key, "from") == 0; /* sent as a string, because a JSON number this large may be rounded */
     json_object_set_new(options, key, seq ? json_sprintf("%lld", (long long)number) : json_integer(number));
@@ -299,10 +300,10 @@ static enum kl_rc parse_options(struct scan *s, json_t *options, struct kl_err *
         break;
     }
     if (s->p == s->end || *s->p++ != ')') {
-        return kl_fail(err, KL_E_INVALID_SQL, "OPTIONS (…) is not closed");
+        return kl_fail(err, KL_E_INVALID_SQL, "missing \")\" at the end of the OPTIONS clause");
     }
     skip_blank(s);
-    return s->p == s->end ? KL_OK : kl_fail(err, KL_E_INVALID_SQL, "nothing may follow OPTIONS (…)");
+    return s->p == s->end ? KL_OK : kl_fail(err, KL_E_INVALID_SQL, "unexpected text after the OPTIONS clause");
 }
 
 enum kl_rc kl_cli__split_options(

@@ -69,17 +69,18 @@ static void put_recipes(struct kl_buf *out, const char *server, const char *secr
         "  claude mcp add --transport http kalam %s/mcp \\\n"
         "    --header \"Authorization: Bearer %s\"\n",
         server, secret);
-    put_title(out, "Cursor (.cursor/mcp.json); VS Code (.vscode/mcp.json) with \"servers\" for \"mcpServers\"", color);
+    put_title(out,
+        "Cursor (.cursor/mcp.json), or VS Code (.vscode/mcp.json, with \"servers\" instead of \"mcpServers\")", color);
     kl_buf_printf(out,
         "  {\"mcpServers\": {\"kalam\": {\"type\": \"http\", \"url\": \"%s/mcp\",\n"
         "    \"headers\": {\"Authorization\": \"Bearer %s\"}}}}\n",
         server, secret);
-    put_title(out, "A client that starts a program, such as Claude Desktop", color);
+    put_title(out, "Clients that launch a program, such as Claude Desktop", color);
     kl_buf_printf(out,
         "  {\"mcpServers\": {\"kalam\": {\"command\": \"kalam\", \"args\": [\"mcp\", \"-u\", \"%s\"],\n"
         "    \"env\": {\"KALAMDB_TOKEN\": \"%s\"}}}}\n",
         server, secret);
-    put_title(out, "To try it", color);
+    put_title(out, "Test with curl", color);
     kl_buf_printf(out,
         "  curl %s/mcp -H \"Content-Type: application/json\" \\\n"
         "    -H \"Authorization: Bearer %s\" \\\n"
@@ -96,7 +97,7 @@ static bool show_token(struct kl_cli *cli, const json_t *result) {
     struct kl_buf out = {0}, until = {0};
     struct kl_err err = {0};
     if (secret == NULL || strspn(secret, letters) != strlen(secret)) {
-        kl_fail(&err, KL_E_CORRUPT, "the server's answer has no token");
+        kl_fail(&err, KL_E_CORRUPT, "the server's response contains no valid token");
         kl_cli__complain(cli, &err);
         return false;
     }
@@ -106,7 +107,7 @@ static bool show_token(struct kl_cli *cli, const json_t *result) {
     put_cell(&out, ", with the scope ", result, "scope");
     kl_buf_puts(&out, until.len > 0 ? ", until " : ", until it is dropped");
     kl_cli__clean(&out, kl_slice_head(kl_buf_view(&until), sizeof("2026-01-01 10:00") - 1));
-    kl_buf_printf(&out, "%s.\nIts secret is shown this once:\n\n  %s\n", until.len > 0 ? " UTC" : "", secret);
+    kl_buf_printf(&out, "%s.\nThe secret is shown only once:\n\n  %s\n", until.len > 0 ? " UTC" : "", secret);
     kl_autofree char *server = kl_xprintf("%s://%s", url->tls ? "https" : "http", url->authority);
     put_recipes(&out, server, secret, cli->color);
     if (!isatty(STDOUT_FILENO)) {

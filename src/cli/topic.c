@@ -115,7 +115,7 @@ static enum kl_rc take_refusal(const json_t *root, int status, struct kl_err *er
     if (text != NULL) {
         return kl_fail(err, KL_E_EXEC, "%s", text);
     }
-    return kl_fail(err, KL_E_CORRUPT, "the server answered with HTTP status %d", status);
+    return kl_fail(err, KL_E_CORRUPT, "the server returned HTTP status %d", status);
 }
 
 /* Posts and frees `body`, and returns the parsed response in *ret, which the caller owns. Returns KL_E_EXEC if the
@@ -273,7 +273,7 @@ static enum kl_rc follow(struct feed *f, struct kl_err *err) {
             rc = kl_cli__rest(KL_MAX(LOOK_MS, LOOK_EACH_MS * f->n_partitions)) ? KL_OK : KL_E_CANCELLED;
         }
         if (rc == KL_E_IO && f->answered) {
-            fprintf(stderr, "kalam: %s; connecting again\n", err->msg);
+            fprintf(stderr, "kalam: %s; reconnecting\n", err->msg);
             rc = kl_cli__rest(AGAIN_MS) ? KL_OK : KL_E_CANCELLED;
         }
     }
@@ -312,7 +312,7 @@ static bool run_feed(struct feed *f) {
 bool kl_cli__tail(struct kl_cli *cli, struct kl_slice topic) {
     if (topic.len == 0) {
         struct kl_err err;
-        kl_fail(&err, KL_E_INVALID_INPUT, "\\tail wants a topic");
+        kl_fail(&err, KL_E_INVALID_INPUT, "\\tail requires a topic name");
         kl_cli__complain(cli, &err);
         return false;
     }

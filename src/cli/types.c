@@ -106,7 +106,7 @@ static enum kl_rc add_table(struct kl_types *t, const json_t *result, const json
     const char *name = json_string_value(kl_cli__cell_of(result, row, "table_name"));
     const char *kind = json_string_value(kl_cli__cell_of(result, row, "table_type"));
     if (ns == NULL || name == NULL || kind == NULL) {
-        return kl_fail(err, KL_E_CORRUPT, "the server's answer to SHOW TABLES has a table without a name");
+        return kl_fail(err, KL_E_CORRUPT, "the server's response to SHOW TABLES contains a table without a name");
     }
     t->tables[t->n_tables++] = (struct kl_types_table){.qualified = kl_xprintf("%s.%s", ns, name),
         .kind = kl_xstrdup(kind),
@@ -131,7 +131,7 @@ static enum kl_rc read_tables(struct work *w, struct kl_err *err) {
     }
     kl_reply_deinit(&reply);
     if (rc == KL_OK && w->types.n_tables == 0 && w->cli->o.types.namespace_id != NULL) {
-        rc = kl_fail(err, KL_E_NOT_FOUND, "There are no tables in namespace %s", w->cli->o.types.namespace_id);
+        rc = kl_fail(err, KL_E_NOT_FOUND, "namespace \"%s\" has no tables", w->cli->o.types.namespace_id);
     }
     qsort(w->types.tables, w->types.n_tables, sizeof(*w->types.tables), by_name);
     name_tables(&w->types);
@@ -167,7 +167,7 @@ static enum kl_rc read_file(void *ctx, const char *path, struct kl_err *err) {
     if (ferror(f)) {
         rc = kl_fail(err, KL_E_IO, "%s: %s", path, strerror(errno));
     } else if (text.failed) {
-        rc = kl_fail(err, KL_E_TOO_LARGE, "%s: a source file is at most 16 MiB", path);
+        rc = kl_fail(err, KL_E_TOO_LARGE, "%s: source file is larger than 16 MiB", path);
     }
     fclose(f);
     if (rc == KL_OK) {
@@ -255,7 +255,7 @@ static enum kl_rc tidy_queries(struct kl_types *t, struct kl_err *err) {
     for (size_t i = 0; i < n; i++) {
         for (size_t k = 0; k < i && t->queries[i].type != NULL; k++) {
             if (t->queries[k].type != NULL && strcmp(t->queries[k].type, t->queries[i].type) == 0) {
-                return kl_fail(err, KL_E_INVALID_INPUT, "%s: %s is the type of another query too, at %s",
+                return kl_fail(err, KL_E_INVALID_INPUT, "%s: type name \"%s\" is already used by another query at %s",
                     t->queries[i].place, t->queries[i].type, t->queries[k].place);
             }
         }
@@ -350,7 +350,7 @@ static enum kl_rc write_types(struct work *w, uint64_t *seen, struct kl_err *err
     print_types(w->cli, &w->types, &out);
     enum kl_rc rc = KL_OK;
     if (out.failed) {
-        rc = kl_fail(err, KL_E_TOO_LARGE, "the types are longer than 64 MiB");
+        rc = kl_fail(err, KL_E_TOO_LARGE, "the generated types are larger than 64 MiB");
     } else if (path != NULL) {
         rc = write_file(path, kl_buf_view(&out), err);
     } else {

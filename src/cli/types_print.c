@@ -169,7 +169,7 @@ static void put_new(const struct kl_types *t, const struct kl_types_table *table
 }
 
 static void put_schema(const struct kl_types *t, struct kl_buf *out) {
-    kl_buf_puts(out, "/** Each table with its rows, and what an INSERT takes. */\nexport interface Schema {\n");
+    kl_buf_puts(out, "/** The row type and the insert type of each table. */\nexport interface Schema {\n");
     for (size_t i = 0; i < t->n_tables; i++) {
         const struct kl_types_table *table = &t->tables[i];
         kl_buf_puts(out, "  ");
@@ -214,7 +214,8 @@ static void put_row(const struct kl_types *t, const struct kl_types_query *q, st
 /* Appends the Queries interface, which maps the text of each query to its row type, and an alias for each named
  * query. */
 static void put_queries(const struct kl_types *t, struct kl_buf *out) {
-    kl_buf_puts(out, "\n/** A row of each query of the program, by its text. */\nexport interface Queries {\n");
+    kl_buf_puts(
+        out, "\n/** The row type of each query in the program, by query text. */\nexport interface Queries {\n");
     for (size_t i = 0; i < t->n_queries; i++) {
         kl_buf_puts(out, "  ");
         kl_types__quoted(out, t->queries[i].sql);

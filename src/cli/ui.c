@@ -11,7 +11,8 @@
 static enum kl_rc refused(const struct kl_client_response *response, struct kl_err *err) {
     json_t *body = json_loadb(response->body.ptr ? response->body.ptr : "", response->body.len, 0, NULL);
     const char *message = json_string_value(json_object_get(body, "message"));
-    kl_fail(err, KL_E_INVALID_CREDENTIALS, "%.300s", message ? message : "the server has no console");
+    kl_fail(
+        err, KL_E_INVALID_CREDENTIALS, "%.300s", message ? message : "the web console is not available on this server");
     json_decref(body);
     return KL_E_INVALID_CREDENTIALS;
 }
@@ -35,7 +36,7 @@ static enum kl_rc get_address(struct kl_cli *cli, char *ret, size_t size, struct
         snprintf(ret, size, "%s://%s/ui/#code=%s", url->tls ? "https" : "http", url->authority, code);
     }
     json_decref(body);
-    return plain ? KL_OK : kl_fail(err, KL_E_CORRUPT, "the server's answer has no code");
+    return plain ? KL_OK : kl_fail(err, KL_E_CORRUPT, "the server's response contains no valid login code");
 }
 
 bool kl_cli__ui(struct kl_cli *cli) {
@@ -49,7 +50,7 @@ bool kl_cli__ui(struct kl_cli *cli) {
     kl_buf_printf(&out, "%s\n", address);
     kl_cli__print(cli, &out);
     kl_buf_deinit(&out);
-    fprintf(stderr, "Good for one login within a minute.\n");
+    fprintf(stderr, "This link can be used once, and expires in one minute.\n");
     kl_cli__open_browser(address, -1);
     OPENSSL_cleanse(address, sizeof address);
     return true;

@@ -22,7 +22,7 @@ static bool check_account(struct kl_cli *cli, const char *id) {
     if (ok && json_array_size(json_object_get(json_array_get(reply.results, 0), "rows")) == 0) {
         struct kl_err err = {0};
         kl_fail(&err, KL_E_NOT_FOUND, "user \"%s\" does not exist", id);
-        kl_err_hint(&err, "kalam show-users lists the accounts.");
+        kl_err_hint(&err, "Use \"kalam show-users\" to list the accounts.");
         kl_cli__complain(cli, &err);
         ok = false;
     }

@@ -36,8 +36,8 @@ static enum kl_rc choose_account(const json_t *rows, const char *given, const ch
         }
     }
     if (json_array_size(rows) > 1) {
-        kl_fail(err, KL_E_INVALID_INPUT, "%zu accounts have the e-mail address %s", json_array_size(rows), given);
-        kl_err_hint(err, "Use the user id instead. kalam show-users lists the accounts.");
+        kl_fail(err, KL_E_INVALID_INPUT, "%zu accounts have the email address \"%s\"", json_array_size(rows), given);
+        kl_err_hint(err, "Specify the user id instead. Use \"kalam show-users\" to list the accounts.");
         return KL_E_INVALID_INPUT;
     }
     if (json_array_size(rows) == 1) {

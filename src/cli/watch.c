@@ -362,7 +362,7 @@ static void rows_event(struct watch *w, const struct kl_live_event *e) {
         if (w->said_live) {
             kl_buf_puts(&w->out, "; live again)\n");
         } else if (w->cli->interactive) {
-            kl_buf_puts(&w->out, "; live now, Ctrl+C ends it)\n");
+            kl_buf_puts(&w->out, "; live now, press Ctrl+C to stop)\n");
         } else {
             kl_buf_puts(&w->out, "; live now)\n");
         }
@@ -376,14 +376,14 @@ static void table_event(struct watch *w, const struct kl_live_event *e) {
     switch (e->kind) {
     case KL_LIVE_ACK:
         if (e->resync) {
-            kl_buf_puts(&w->out, "The changes since then are not kept any more; the rows as they are now:\n");
+            kl_buf_puts(&w->out, "The missed changes are no longer available. Reloading the current rows:\n");
         }
         break;
     case KL_LIVE_ROWS:
         rows_event(w, e);
         break;
     case KL_LIVE_LOST:
-        fprintf(stderr, "kalam: %s; connecting again\n", e->message);
+        fprintf(stderr, "kalam: %s; reconnecting\n", e->message);
         break;
     default:
         line_event(w, e);
@@ -406,7 +406,7 @@ static void show_event(struct watch *w, const struct kl_live_event *e) {
     } else if (w->cli->format == KL_CLI_TABLE) {
         table_event(w, e);
     } else if (e->kind == KL_LIVE_LOST) {
-        fprintf(stderr, "kalam: %s; connecting again\n", e->message);
+        fprintf(stderr, "kalam: %s; reconnecting\n", e->message);
     } else {
         csv_event(w, e);
     }
@@ -424,7 +424,7 @@ static void answer_typing(struct watch *w) {
         any = true;
     }
     if (any) {
-        fputs("kalam: a live query is running, so what you typed was not run. End it with Ctrl+C first.\n", stderr);
+        fputs("kalam: input is ignored while a live query is running. Press Ctrl+C to stop it first.\n", stderr);
     }
 }
 

@@ -153,7 +153,7 @@ static enum kl_rc write_request(struct kl_client *client, const char *method, co
         p->extras != NULL ? p->extras->headers : "Accept: application/json\r\n");
     if (token != NULL) {
         if (!token_ok(token)) {
-            return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token holds characters that no token has");
+            return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token contains invalid characters");
         }
         kl_buf_printf(b, "Authorization: Bearer %s\r\n", token);
     }
@@ -262,7 +262,7 @@ static enum kl_rc take_tokens(struct kl_client *client, struct kl_slice body, st
     const char *refresh = json_string_value(json_object_get(root, "refresh_token"));
     enum kl_rc rc = KL_OK;
     if (access == NULL || !token_ok(access) || (refresh != NULL && !token_ok(refresh))) {
-        rc = kl_fail(err, KL_E_CORRUPT, "the server's answer to the login has no token");
+        rc = kl_fail(err, KL_E_CORRUPT, "the server's login response contains no valid token");
     } else {
         kl_client_set_token(client, access);
         client->refresh_token = refresh ? kl_xstrdup(refresh) : NULL;
@@ -277,9 +277,9 @@ static enum kl_rc login_refused(const struct kl_client_response *response, struc
     json_t *root = json_loadb(response->body.ptr ? response->body.ptr : "", response->body.len, 0, NULL);
     const char *message = json_string_value(json_object_get(root, "message"));
     if (message != NULL) {
-        kl_fail(err, KL_E_INVALID_CREDENTIALS, "login refused: %s", message);
+        kl_fail(err, KL_E_INVALID_CREDENTIALS, "login failed: %s", message);
     } else {
-        kl_fail(err, KL_E_INVALID_CREDENTIALS, "login refused with HTTP status %d", response->status);
+        kl_fail(err, KL_E_INVALID_CREDENTIALS, "login failed with HTTP status %d", response->status);
     }
     json_decref(root);
     return KL_E_INVALID_CREDENTIALS;

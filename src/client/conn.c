@@ -40,7 +40,7 @@ static enum kl_rc wait_for(struct kl_conn *c, short events, int64_t deadline_ms,
             return KL_OK;
         }
         if (deadline_ms != 0 && kl_clock_mono_ms() >= deadline_ms) {
-            return kl_fail(err, KL_E_TIMEOUT, "no answer from the server in time");
+            return kl_fail(err, KL_E_TIMEOUT, "timed out waiting for the server");
         }
     }
 }
@@ -88,7 +88,7 @@ SSL_CTX *kl_conn__tls_new(struct kl_err *err) {
         SSL_CTX_set_min_proto_version(ctx, TLS1_2_VERSION) != 1 ||
         SSL_CTX_set_alpn_protos(ctx, alpn, sizeof(alpn) - 1) != 0) {
         SSL_CTX_free(ctx);
-        kl_fail(err, KL_E_IO, "TLS cannot be set up");
+        kl_fail(err, KL_E_IO, "could not initialize TLS");
         return NULL;
     }
     SSL_CTX_set_verify(ctx, SSL_VERIFY_PEER, NULL);
@@ -109,7 +109,7 @@ static enum kl_rc tls_start(
         ok = SSL_set1_host(c->ssl, host) == 1 && SSL_set_tlsext_host_name(c->ssl, host) == 1;
     }
     if (!ok) {
-        return kl_fail(err, KL_E_IO, "TLS cannot be set up for %s", host);
+        return kl_fail(err, KL_E_IO, "could not initialize TLS for %s", host);
     }
     for (;;) {
         ERR_clear_error();

@@ -43,7 +43,7 @@ static enum kl_rc send_get(struct kl_fetch *f, struct kl_slice path, struct kl_e
     struct kl_buf b = {0};
     for (size_t i = 0; i < path.len; i++) {
         if (path.ptr[i] <= ' ' || path.ptr[i] == 0x7f) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "an address has no blanks: write %%20");
+            return kl_fail(err, KL_E_INVALID_INPUT, "URL contains a space or control character; write a space as %%20");
         }
     }
     kl_buf_printf(&b, "GET %s%.*s HTTP/1.1\r\nHost: %.*s\r\nUser-Agent: kalam/%s\r\nAccept: */*\r\n\r\n",
@@ -99,7 +99,7 @@ static enum kl_rc follow(struct kl_fetch *f, struct kl_err *err) {
         kl_xprintf("%.*s%.*s", rooted ? (int)(host - f->url + (ptrdiff_t)strcspn(host, "/?#")) : 0, f->url, KL_FMT(to));
     bool safe = kl_url_is_web(next) && !(strncasecmp(f->url, "https", 5) == 0 && strncasecmp(next, "https", 5) != 0);
     if (!safe) {
-        kl_fail(err, KL_E_IO, "it has moved to \"%s\", which is not followed", next);
+        kl_fail(err, KL_E_IO, "cannot follow the insecure or unsupported redirect to \"%s\"", next);
         free(next);
         return KL_E_IO;
     }
@@ -116,11 +116,11 @@ static enum kl_rc open_url(struct kl_fetch *f, struct kl_err *err) {
             return KL_OK;
         }
         if (status != 301 && status != 302 && status != 303 && status != 307 && status != 308) {
-            return kl_fail(err, KL_E_IO, "the server answered with status %d", status);
+            return kl_fail(err, KL_E_IO, "the server returned HTTP status %d", status);
         }
         KL_TRY(follow(f, err));
     }
-    return kl_fail(err, KL_E_IO, "it has moved more than %d times", REDIRECTS);
+    return kl_fail(err, KL_E_IO, "too many redirects (maximum %d)", REDIRECTS);
 }
 
 enum kl_rc kl_fetch_open(const char *url, int cancel_fd, struct kl_fetch **ret, struct kl_err *err) {

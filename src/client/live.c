@@ -134,7 +134,7 @@ static bool is_ready(const json_t *control) {
 }
 
 static enum kl_rc bad_message(struct kl_err *err) {
-    return kl_fail(err, KL_E_CORRUPT, "the server sent a live message that is not understood");
+    return kl_fail(err, KL_E_CORRUPT, "the server sent an invalid live query message");
 }
 
 /* Converts a subscription_ack message to an event, and resets the reconnection delay. */

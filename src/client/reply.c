@@ -75,9 +75,9 @@ enum kl_rc kl_reply_parse(struct kl_slice body, int http_status, struct kl_reply
     if (!json_is_object(reply.root)) {
         json_decref(reply.root);
         if (http_status >= 400) {
-            return kl_fail(err, KL_E_IO, "the server answered with HTTP status %d", http_status);
+            return kl_fail(err, KL_E_IO, "the server returned HTTP status %d", http_status);
         }
-        return kl_fail(err, KL_E_CORRUPT, "the answer is not the JSON that a KalamDB server sends: %s", where.text);
+        return kl_fail(err, KL_E_CORRUPT, "the response is not valid KalamDB JSON: %s", where.text);
     }
     reply.took_ms = json_number_value(json_object_get(reply.root, "took"));
     reply.results = json_object_get(reply.root, "results");
@@ -90,7 +90,7 @@ enum kl_rc kl_reply_parse(struct kl_slice body, int http_status, struct kl_reply
     bool ok = results_ok(reply.results) && (failed || (status != NULL && strcmp(status, "success") == 0));
     if (!ok) {
         json_decref(reply.root);
-        return kl_fail(err, KL_E_CORRUPT, "the answer does not have the shape of a SQL result");
+        return kl_fail(err, KL_E_CORRUPT, "the response is not a valid SQL result");
     }
     *ret = reply;
     return KL_OK;

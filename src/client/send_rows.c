@@ -35,7 +35,7 @@ enum kl_rc kl_client_copy(
     kl_buf_init(&path, MAX_PATH_BYTES);
     put_path(request, &path);
     enum kl_rc rc =
-        path.failed ? kl_fail(err, KL_E_TOO_LARGE, "the names of the columns are too long for one request") : KL_OK;
+        path.failed ? kl_fail(err, KL_E_TOO_LARGE, "the column list is too long for a COPY request") : KL_OK;
     client->key = request->key;
     rc = rc == KL_OK ? kl_client__post_body(client, path.data, &b.body, &response, err) : rc;
     client->key = NULL;

@@ -68,7 +68,7 @@ static enum kl_rc open_file(struct upload *u, size_t i, struct kl_err *err) {
         return kl_fail(err, KL_E_NOT_FOUND, "%s: %s", path, strerror(errno));
     }
     if (!S_ISREG(st.st_mode)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "%s is no file", path);
+        return kl_fail(err, KL_E_INVALID_INPUT, "\"%s\" is not a regular file", path);
     }
     u->sizes[i] = (uint64_t)st.st_size;
     put_head(u, i);
@@ -85,7 +85,8 @@ static enum kl_rc send_file(
     for (uint64_t at = 0; at < u->sizes[i];) {
         ssize_t n = pread(u->fds[i], piece, (size_t)KL_MIN(u->sizes[i] - at, (uint64_t)PIECE_BYTES), (off_t)at);
         if (n <= 0) {
-            return kl_fail(err, KL_E_CORRUPT, "%s became shorter, or cannot be read", u->files[i].path);
+            return kl_fail(
+                err, KL_E_CORRUPT, "could not read \"%s\", or it was truncated during the upload", u->files[i].path);
         }
         KL_TRY(kl_conn__write(conn, kl_slice(piece, (size_t)n), deadline, err));
         at += (uint64_t)n;

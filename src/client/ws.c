@@ -73,7 +73,7 @@ static enum kl_rc send_upgrade(
     for (const char *p = client->token; p && *p; p++) {
         if (*p <= ' ' || *p > '~') {
             kl_buf_deinit(&out);
-            return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token holds characters that no token has");
+            return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token contains invalid characters");
         }
     }
     if (client->token != NULL) {
@@ -89,17 +89,18 @@ static enum kl_rc send_upgrade(
 /* Validates the response to the upgrade request. Returns KL_E_INVALID_CREDENTIALS for status 401 or 403. */
 static enum kl_rc check_upgrade(const struct kl_http *http, const char *key, struct kl_err *err) {
     if (http->status == 401 || http->status == 403) {
-        return kl_fail(
-            err, KL_E_INVALID_CREDENTIALS, "the server refused the live connection with HTTP status %d", http->status);
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS,
+            "the server rejected the WebSocket connection with HTTP status %d", http->status);
     }
     if (http->status != 101) {
-        return kl_fail(err, KL_E_IO, "the server answered with HTTP status %d instead of a WebSocket", http->status);
+        return kl_fail(
+            err, KL_E_IO, "the server returned HTTP status %d instead of upgrading to WebSocket", http->status);
     }
     char want[29];
     KL_ASSERT(kl_ws_accept_key(kl_slice_str(key), want));
     if (!kl_slice_ieq_str(kl_http_header(http, "upgrade"), "websocket") ||
         !kl_slice_eq_str(kl_http_header(http, "sec-websocket-accept"), want)) {
-        return kl_fail(err, KL_E_CORRUPT, "the server's answer is not the one of a WebSocket");
+        return kl_fail(err, KL_E_CORRUPT, "the server sent an invalid WebSocket handshake response");
     }
     return KL_OK;
 }
@@ -137,15 +138,15 @@ static enum kl_rc await_auth(struct kl_ws *ws, struct kl_err *err) {
     struct kl_slice text;
     enum kl_rc rc = kl_ws_recv(ws, HANDSHAKE_MS, &text, err);
     if (rc != KL_OK) {
-        return rc == KL_E_TIMEOUT ? kl_fail(err, KL_E_IO, "the server does not answer over WebSocket") : rc;
+        return rc == KL_E_TIMEOUT ? kl_fail(err, KL_E_IO, "timed out waiting for WebSocket authentication") : rc;
     }
     json_t *root = json_loadb(text.ptr, text.len, JSON_ALLOW_NUL, NULL);
     const char *type = json_string_value(json_object_get(root, "type"));
     if (type != NULL && strcmp(type, "auth_error") == 0) {
         const char *message = json_string_value(json_object_get(root, "message"));
-        rc = kl_fail(err, KL_E_INVALID_CREDENTIALS, "%s", message ? message : "the server refused the token");
+        rc = kl_fail(err, KL_E_INVALID_CREDENTIALS, "%s", message ? message : "the server rejected the token");
     } else if (type == NULL || strcmp(type, "auth_success") != 0) {
-        rc = kl_fail(err, KL_E_CORRUPT, "the server did not begin with auth_success");
+        rc = kl_fail(err, KL_E_CORRUPT, "the server's first WebSocket message was not auth_success");
     }
     json_decref(root);
     return rc;
@@ -202,7 +203,7 @@ static enum kl_rc unpack_message(struct kl_ws *ws, struct kl_slice packed, struc
     kl_buf_clear(&ws->text);
     enum kl_rc rc = kl_gunzip(packed, &ws->text);
     if (rc == KL_E_TOO_LARGE) {
-        return kl_fail(err, rc, "the server sent a message that unpacks to more than 64 MiB");
+        return kl_fail(err, rc, "the server sent a message that decompresses to more than 64 MiB");
     }
     if (rc != KL_OK) {
         return kl_fail(err, KL_E_CORRUPT, "the server sent a binary message that is not gzip");
@@ -251,7 +252,7 @@ static enum kl_rc take_message(struct kl_ws *ws, bool *ret_done, struct kl_slice
         case KL_WS_ON_TOO_LARGE:
             return kl_fail(err, KL_E_TOO_LARGE, "the server sent a message of more than 64 MiB");
         case KL_WS_ON_BAD:
-            return kl_fail(err, KL_E_CORRUPT, "the server sent a wrong WebSocket frame: %s", ws->parser.reason);
+            return kl_fail(err, KL_E_CORRUPT, "the server sent an invalid WebSocket frame: %s", ws->parser.reason);
         }
     }
 }
@@ -280,7 +281,7 @@ enum kl_rc kl_ws_recv(struct kl_ws *ws, int timeout_ms, struct kl_slice *ret, st
         enum kl_rc rc = read_more(ws, deadline, err);
         int64_t now = kl_clock_mono_ms();
         if (rc == KL_E_TIMEOUT && now - ws->last_in_ms >= SILENCE_MS) {
-            return kl_fail(err, KL_E_IO, "nothing came from the server for %d seconds", SILENCE_MS / 1000);
+            return kl_fail(err, KL_E_IO, "the server has not responded for %d seconds", SILENCE_MS / 1000);
         }
         if (rc != KL_OK && (rc != KL_E_TIMEOUT || now >= end)) {
             return rc;

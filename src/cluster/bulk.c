@@ -104,7 +104,7 @@ static enum kl_rc find_source(
         }
     }
     pthread_mutex_unlock(&b->lock);
-    return rc == KL_OK ? rc : kl_fail(err, rc, "nobody there knows \"%s\"", name);
+    return rc == KL_OK ? rc : kl_fail(err, rc, "no handler is registered for \"%s\"", name);
 }
 
 /* ---- incoming calls ---- */
@@ -127,7 +127,7 @@ static enum kl_rc open_file(struct call *x, const char *name, struct kl_err *err
     }
     KL_TRY(find_source(x->bulk, name, &s, &rest, err));
     if (!s.open) {
-        return kl_fail(err, KL_E_NOT_FOUND, "\"%s\" is no file", name);
+        return kl_fail(err, KL_E_NOT_FOUND, "\"%s\" is not a file", name);
     }
     if (x->file >= 0) {
         close(x->file);
@@ -142,7 +142,7 @@ static enum kl_rc put_piece(struct call *x, const char *name, uint64_t offset, s
     struct stat st;
     KL_TRY(open_file(x, name, err));
     if (fstat(x->file, &st) != 0) {
-        return kl_fail(err, KL_E_IO, "cannot read %s: %s", name, strerror(errno));
+        return kl_fail(err, KL_E_IO, "cannot read \"%s\": %s", name, strerror(errno));
     }
     kl_buf_lstr(out, KL_SLICE_NONE);
     kl_buf_le64(out, (uint64_t)st.st_size);
@@ -153,7 +153,8 @@ static enum kl_rc put_piece(struct call *x, const char *name, uint64_t offset, s
     while (wanted > 0) {
         ssize_t n = pread(x->file, out->data + out->len, wanted, (off_t)offset);
         if (n <= 0) {
-            return kl_fail(err, KL_E_IO, "cannot read %s: %s", name, n < 0 ? strerror(errno) : "it became shorter");
+            return kl_fail(
+                err, KL_E_IO, "cannot read \"%s\": %s", name, n < 0 ? strerror(errno) : "the file was truncated");
         }
         out->len += (size_t)n;
         offset += (uint64_t)n;
@@ -168,11 +169,11 @@ static enum kl_rc put_answer(
     const char *rest;
     KL_TRY(find_source(x->bulk, name, &s, &rest, err));
     if (!s.answer) {
-        return kl_fail(err, KL_E_NOT_FOUND, "\"%s\" takes no questions", name);
+        return kl_fail(err, KL_E_NOT_FOUND, "\"%s\" does not accept requests", name);
     }
     kl_buf_lstr(out, KL_SLICE_NONE);
     KL_TRY(s.answer(s.ctx, x->from, rest, question, out, err));
-    return out->failed ? kl_fail(err, KL_E_TOO_LARGE, "the answer is too large") : KL_OK;
+    return out->failed ? kl_fail(err, KL_E_TOO_LARGE, "the response is too large") : KL_OK;
 }
 
 /* Parses one request and writes the success response to `out`. */
@@ -183,7 +184,7 @@ static enum kl_rc handle_request(struct call *x, struct kl_slice request, struct
     uint8_t kind = kl_read_u8(&r);
     struct kl_slice text = kl_read_lstr(&r);
     if (r.failed || text.len > KL_PEER_NAME_MAX || memchr(text.ptr, 0, text.len)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "the request cannot be read");
+        return kl_fail(err, KL_E_INVALID_INPUT, "malformed request");
     }
     snprintf(name, sizeof name, "%.*s", KL_FMT(text));
     if (kind == FILE_PIECE) {
@@ -192,7 +193,7 @@ static enum kl_rc handle_request(struct call *x, struct kl_slice request, struct
     if (kind == QUESTION) {
         return put_answer(x, name, kl_slice(r.ptr, (size_t)(r.end - r.ptr)), out, err);
     }
-    return kl_fail(err, KL_E_UNSUPPORTED, "requests of kind %u are of a newer KalamDB", kind);
+    return kl_fail(err, KL_E_UNSUPPORTED, "request kind %u requires a newer version of KalamDB", kind);
 }
 
 /* Serves the requests on an accepted channel until it closes or the node stops, then frees the call. Runs on the
@@ -253,7 +254,7 @@ static enum kl_rc dial(
     pthread_mutex_unlock(&c->lock);
     *ch = (struct kl__channel){.fd = -1, .patience_ms = PATIENCE_MS, .until = until, .stopped = &b->stopped};
     if (!address[0]) {
-        return kl_fail(err, KL_E_NOT_FOUND, "the cluster has no node %u", node);
+        return kl_fail(err, KL_E_NOT_FOUND, "node %u is not in the cluster", node);
     }
     const struct kl__dial d = {.address = address, .tls = b->tls, .keys = &c->keys, .self = &self};
     return kl__channel_dial(ch, &d, err);
@@ -280,7 +281,7 @@ static enum kl_rc call(struct kl__channel *ch, struct kl_slice request, struct k
     struct kl_slice code = kl_read_lstr(&r);
     *ret = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
     if (r.failed) {
-        return kl_fail(err, KL_E_IO, "its answer cannot be read");
+        return kl_fail(err, KL_E_IO, "malformed response");
     }
     *ret_said = code.len > 0;
     return code.len > 0 ? kl_fail(err, rc_named(code), "%.*s", KL_FMT(*ret)) : KL_OK;
@@ -365,7 +366,7 @@ enum kl_rc kl_peer_ask(
     kl_buf_slice(&request, q->text);
     enum kl_rc rc = KL_OK;
     if (request.failed) {
-        rc = kl_fail(err, KL_E_TOO_LARGE, "the question is too large");
+        rc = kl_fail(err, KL_E_TOO_LARGE, "the request is too large");
     } else if (!take_idle(c->bulk, q->node, &ch)) {
         rc = dial(c->bulk, q->node, q->until, &ch, err);
     }
@@ -377,7 +378,7 @@ enum kl_rc kl_peer_ask(
     }
     if (rc == KL_OK) {
         kl_buf_slice(answer, text);
-        rc = answer->failed ? kl_fail(err, KL_E_TOO_LARGE, "the answer is too large") : KL_OK;
+        rc = answer->failed ? kl_fail(err, KL_E_TOO_LARGE, "the response is too large") : KL_OK;
     }
     if (!request.failed && !((rc == KL_OK || said) && keep_idle(c->bulk, q->node, &ch))) {
         kl__channel_end(&ch);
@@ -405,8 +406,8 @@ static enum kl_rc write_piece(struct fetch *x, struct kl_slice bytes, struct kl_
         ssize_t n = pwrite(x->fd, bytes.ptr, bytes.len, (off_t)x->at);
         if (n < 0 && errno != EINTR) {
             x->said = true; /* a local error: do not retry, or attribute it to the peer */
-            return kl_fail(err, errno == ENOSPC || errno == EDQUOT ? KL_E_DISK_FULL : KL_E_IO, "cannot write %s: %s",
-                x->f->path, strerror(errno));
+            return kl_fail(err, errno == ENOSPC || errno == EDQUOT ? KL_E_DISK_FULL : KL_E_IO,
+                "cannot write \"%s\": %s", x->f->path, strerror(errno));
         }
         bytes = kl_slice_from(bytes, n > 0 ? (size_t)n : 0);
         x->at += n > 0 ? (uint64_t)n : 0;
@@ -430,7 +431,7 @@ static enum kl_rc fetch_piece(struct fetch *x, struct kl_err *err) {
     struct kl_slice bytes = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
     if (r.failed || (x->begun && size != x->size) || bytes.len > size - x->at || (bytes.len == 0 && x->at < size)) {
         x->said = true;
-        return kl_fail(err, KL_E_IO, "%s has changed at node %u while it came", x->f->name, x->f->node);
+        return kl_fail(err, KL_E_IO, "file \"%s\" changed on node %u during the transfer", x->f->name, x->f->node);
     }
     x->begun = true;
     x->size = size;
@@ -443,7 +444,7 @@ static enum kl_rc pause_download(struct fetch *x, int64_t ms, struct kl_err *err
     for (int64_t left; (left = until_ms - kl__now_ms()) > 0;) {
         KL_TRY(kl_until_check(x->f->until, err));
         if (atomic_load(&x->bulk->stopped)) {
-            return kl_fail(err, KL_E_SHUTTING_DOWN, "this server is stopping");
+            return kl_fail(err, KL_E_SHUTTING_DOWN, "the server is shutting down");
         }
         usleep((useconds_t)KL_MIN(left, 50) * 1000);
     }
@@ -486,18 +487,19 @@ enum kl_rc kl_peer_fetch(struct kl_cluster *c, const struct kl_peer_fetch *f, st
     kl_autofree char *part = kl_xprintf("%s.part", f->path);
     struct fetch x = {.f = f, .bulk = c->bulk, .fd = open(part, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600)};
     if (x.fd < 0) {
-        return kl_fail(err, errno == ENOSPC ? KL_E_DISK_FULL : KL_E_IO, "cannot make %s: %s", part, strerror(errno));
+        return kl_fail(
+            err, errno == ENOSPC ? KL_E_DISK_FULL : KL_E_IO, "cannot create \"%s\": %s", part, strerror(errno));
     }
     kl_buf_init(&x.in, HEAD_MAX + PIECE_BYTES);
     enum kl_rc rc = fetch_all(&x, err);
     if (rc == KL_OK && fdatasync(x.fd) != 0) {
-        rc = kl_fail(err, KL_E_IO, "cannot write %s: %s", part, strerror(errno));
+        rc = kl_fail(err, KL_E_IO, "cannot write \"%s\": %s", part, strerror(errno));
     }
     close(x.fd);
     kl_buf_deinit(&x.request);
     kl_buf_deinit(&x.in);
     if (rc == KL_OK && rename(part, f->path) != 0) {
-        rc = kl_fail(err, KL_E_IO, "cannot name %s: %s", f->path, strerror(errno));
+        rc = kl_fail(err, KL_E_IO, "cannot rename the downloaded file to \"%s\": %s", f->path, strerror(errno));
     }
     if (rc != KL_OK) {
         unlink(part);

@@ -68,14 +68,14 @@ static enum kl_rc need_lead(struct change *x) {
         return KL_OK;
     }
     if (x->c->state.role == KL_ROLE_LEADER) {
-        return kl_fail(x->err, KL_E_AGAIN, "The leader has no majority");
+        return kl_fail(x->err, KL_E_AGAIN, "the leader cannot reach a quorum");
     }
     return kl__node_not_leader(x->c, x->err);
 }
 
 static enum kl_rc fail_unknown(uint16_t node, struct kl_err *err) {
-    kl_fail(err, KL_E_NOT_FOUND, "The cluster has no node %u", node);
-    kl_err_hint(err, "SELECT node_id, status FROM system.cluster");
+    kl_fail(err, KL_E_NOT_FOUND, "node %u is not in the cluster", node);
+    kl_err_hint(err, "List the nodes with SELECT node_id, status FROM system.cluster.");
     return KL_E_NOT_FOUND;
 }
 
@@ -92,12 +92,13 @@ static enum kl_rc choose_leader(
         m = kl_cluster_is_active(s, x) && (fitter > 0 || (fitter == 0 && x->last_index > m->last_index)) ? x : m;
     }
     if (!m) {
-        return node ? fail_unknown(node, err) : kl_fail(err, KL_E_EXEC, "No other server is active, so none can lead");
+        return node ? fail_unknown(node, err)
+                    : kl_fail(err, KL_E_EXEC, "cannot transfer leadership because no other node is active");
     }
     *ret = m;
     if (!kl_cluster_is_active(s, m)) {
-        return kl_fail(
-            err, KL_E_EXEC, "Node %u cannot lead now: its status is %s, not active", node, kl_cluster_status(s, m));
+        return kl_fail(err, KL_E_EXEC, "node %u cannot become the leader: its status is %s, not active", node,
+            kl_cluster_status(s, m));
     }
     return KL_OK;
 }
@@ -114,14 +115,17 @@ static enum kl_rc step_hand_over(struct change *x, int64_t now_ms) {
         return KL_OK;
     }
     if (!leads) {
-        return x->begun && !s->leader ? kl_fail(x->err, KL_E_AGAIN, "The lead was given up, and nobody has taken it")
-                                      : kl__node_not_leader(c, x->err);
+        return x->begun && !s->leader
+                   ? kl_fail(x->err, KL_E_AGAIN, "the leader stepped down and no new leader was elected")
+                   : kl__node_not_leader(c, x->err);
     }
     KL_TRY(choose_leader(s, x->node, &to, x->err));
     if (!c->proposed || now_ms - x->since_ms > QUIET_MS) {
         x->begun = kl__core_hand_over(c->core, now_ms, to->id) || x->begun; /* fails while a transfer is in progress */
     }
-    return kl_fail(x->err, KL_E_AGAIN, "Node %u has not taken the lead: its log says why", to->node);
+    kl_fail(x->err, KL_E_AGAIN, "node %u did not take over leadership", to->node);
+    kl_err_hint(x->err, "Check the server log of that node.");
+    return KL_E_AGAIN;
 }
 
 enum kl_rc kl_cluster_hand_over(struct kl_cluster *c, uint16_t node, uint16_t *ret_leader, struct kl_err *err) {
@@ -141,16 +145,20 @@ static enum kl_rc refuse_if_voter_is_away(const struct kl_cluster *c, struct kl_
         const struct kl_cluster_member *m = voters[i].shown;
         char since[64] = "as long as the leader has been running";
         if (!m) {
-            return kl_fail(err, KL_E_EXEC, "Node %u is just being replaced: wait until it is active", voters[i].node);
+            kl_fail(err, KL_E_EXEC, "node %u is being replaced", voters[i].node);
+            kl_err_hint(err, "Wait until that node is active.");
+            return KL_E_EXEC;
         }
         if (m->silent_ms >= 0) {
             kl_duration_text(m->silent_ms / 1000, since, sizeof since);
         }
         if (!kl_cluster_is_heard(m)) {
-            return kl_fail(err, KL_E_EXEC,
-                "Node %u has been silent for %s: start it, or CLUSTER REMOVE %u first. With a vote that nobody gives, "
-                "a larger cluster would stop at the next failure",
-                m->node, since, m->node);
+            kl_fail(err, KL_E_EXEC, "node %u has not responded for %s", m->node, since);
+            kl_err_hint(err,
+                "Start that node, or run CLUSTER REMOVE %u first. With an offline voter, "
+                "a larger cluster would lose quorum at the next failure.",
+                m->node);
+            return KL_E_EXEC;
         }
     }
     return KL_OK;
@@ -162,8 +170,7 @@ static enum kl_rc refuse_if_address_is_taken(const struct change *x) {
     const struct kl_cluster_state *s = &x->c->state;
     for (const struct kl_cluster_member *m = s->members; m < s->members + s->n_members; m++) {
         if (m->node != x->node && m->reachable && strcmp(m->rpc_addr, x->peer->rpc_addr) == 0) {
-            return kl_fail(
-                x->err, KL_E_EXISTS, "%s is the address of node %u: name that of the new server", m->rpc_addr, m->node);
+            return kl_fail(x->err, KL_E_EXISTS, "address \"%s\" is already used by node %u", m->rpc_addr, m->node);
         }
     }
     return KL_OK;
@@ -184,15 +191,19 @@ static enum kl_rc invite(struct change *x, int64_t now_ms) {
     kl__links_state(c->links, x->node, &link);
     uint64_t removed = kl__peers_committed(c, x->node, true);
     if (!link.connected || link.id == removed) {
-        return kl_fail(x->err, KL_E_AGAIN,
-            "Node %u at %s cannot join (%s). Start it with an empty data directory, that cluster.node_id, this "
-            "cluster's secret, and its servers in cluster.peers",
-            x->node, x->peer->rpc_addr, link.problem[0] ? link.problem : "it does not answer");
+        kl_fail(x->err, KL_E_AGAIN, "node %u at %s cannot join: %s", x->node, x->peer->rpc_addr,
+            link.problem[0] ? link.problem : "the node is not responding");
+        kl_err_hint(x->err,
+            "Start the node with an empty data directory, the same cluster.node_id as in the statement, "
+            "this cluster's secret, and this cluster's nodes in cluster.peers.");
+        return KL_E_AGAIN;
     }
     if (removed && kl__core_set_role(c->core, now_ms, removed, KL__OUT, &busy) != KL_OK) {
-        return kl_fail(x->err, KL_E_AGAIN, "Node %u has not joined: %s", x->node, busy.msg);
+        return kl_fail(x->err, KL_E_AGAIN, "node %u has not joined: %s", x->node, busy.msg);
     }
-    return kl_fail(x->err, KL_E_AGAIN, "Node %u answers, but has not become a member yet: say it again", x->node);
+    kl_fail(x->err, KL_E_AGAIN, "node %u is connected, but has not become a member yet", x->node);
+    kl_err_hint(x->err, "Run the statement again.");
+    return KL_E_AGAIN;
 }
 
 static enum kl_rc step_add(struct change *x, int64_t now_ms) {
@@ -206,18 +217,21 @@ static enum kl_rc step_add(struct change *x, int64_t now_ms) {
         return KL_OK;
     }
     kl_fail(
-        x->err, KL_E_EXISTS, "Node %u is a member already%s%s", x->node, m->rpc_addr[0] ? ", at " : "", m->rpc_addr);
-    kl_err_hint(x->err, "A new server takes a node id of its own. One that replaces node %u needs no JOIN.", x->node);
+        x->err, KL_E_EXISTS, "node %u is already a member%s%s", x->node, m->rpc_addr[0] ? ", at " : "", m->rpc_addr);
+    kl_err_hint(x->err,
+        "A new node needs an unused node id. A server that replaces node %u does not need CLUSTER JOIN.", x->node);
     return KL_E_EXISTS;
 }
 
 enum kl_rc kl_cluster_add(struct kl_cluster *c, const struct kl_cluster_peer *peer, struct kl_err *err) {
     char host[KL__ADDRESS_MAX + 1], port[8];
     if (!kl__split_address(peer->rpc_addr, host, port)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "\"%s\" is no host:port, as cluster.rpc_addr is", peer->rpc_addr);
+        return kl_fail(err, KL_E_INVALID_INPUT,
+            "invalid RPC address \"%s\": expected host:port, as in cluster.rpc_addr", peer->rpc_addr);
     }
     if (strncmp(peer->api_addr, "http://", 7) != 0 && strncmp(peer->api_addr, "https://", 8) != 0) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "\"%s\" is no http:// or https:// address", peer->api_addr);
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "invalid API address \"%s\": expected an http:// or https:// URL", peer->api_addr);
     }
     return run(&(struct change){.c = c, .step = step_add, .node = peer->node, .peer = peer, .err = err});
 }
@@ -240,11 +254,12 @@ static enum kl_rc check_majority_stays(const struct kl_cluster *c, uint16_t goes
     if (stay == n || active > stay / 2) {
         return KL_OK;
     }
-    return stay == 0 ? kl_fail(err, KL_E_EXEC, "Node %u is the only server that votes", goes)
-                     : kl_fail(err, KL_E_EXEC,
-                           "Without node %u nobody could write, since node %u is not active: start or remove that one "
-                           "first",
-                           goes, away);
+    if (stay == 0) {
+        return kl_fail(err, KL_E_EXEC, "node %u is the only voter", goes);
+    }
+    kl_fail(err, KL_E_EXEC, "removing node %u would leave no quorum, because node %u is not active", goes, away);
+    kl_err_hint(err, "Start or remove node %u first.", away);
+    return KL_E_EXEC;
 }
 
 /* Fails if the node to remove is online and may hold the only copy of files that another node still lacks. */
@@ -253,13 +268,14 @@ static enum kl_rc check_files_stay(
     for (const struct kl_cluster_member *m = s->members; kl_cluster_is_heard(goes) && m < s->members + s->n_members;
          m++) {
         if (m != goes && m->report.files_missing > 0 && kl_cluster_is_heard(m)) {
-            return kl_fail(err, KL_E_EXEC,
-                "Node %u still lacks %lld files, which node %u alone may have: wait for them", m->node,
+            kl_fail(err, KL_E_EXEC, "node %u is still missing %lld files that may exist only on node %u", m->node,
                 (long long)m->report.files_missing, goes->node);
+            kl_err_hint(err, "Wait until files_missing is 0 in system.cluster.");
+            return KL_E_EXEC;
         }
         if (m != goes && m->report.files_missing < 0 && m->report.uptime_s >= 0 && kl_cluster_is_active(s, m)) {
             return kl_fail(
-                err, KL_E_AGAIN, "Node %u has just started, and does not know yet which files it lacks", m->node);
+                err, KL_E_AGAIN, "node %u has just started and has not yet checked for missing files", m->node);
         }
     }
     return KL_OK;
@@ -286,8 +302,11 @@ static enum kl_rc step_remove(struct change *x, int64_t now_ms) {
         /* A peer that was never a member has no Raft id, so its tombstone uses the node id. */
         x->begun = kl__core_set_role(c->core, now_ms, id ? id : x->node, KL__REMOVED, x->err) == KL_OK;
     }
-    return x->begun ? kl_fail(x->err, KL_E_AGAIN, "The others have not agreed yet: look at system.cluster")
-                    : KL_E_AGAIN;
+    if (x->begun) {
+        kl_fail(x->err, KL_E_AGAIN, "the removal has not been committed yet");
+        kl_err_hint(x->err, "Check the status of the nodes in system.cluster.");
+    }
+    return KL_E_AGAIN;
 }
 
 enum kl_rc kl_cluster_remove(struct kl_cluster *c, uint16_t node, struct kl_err *err) {

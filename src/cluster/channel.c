@@ -15,7 +15,7 @@
 
 static enum kl_rc lost(int problem, struct kl_err *err) {
     return problem ? kl_fail(err, KL_E_IO, "%s", strerror(problem))
-                   : kl_fail(err, KL_E_END, "it closed the connection");
+                   : kl_fail(err, KL_E_END, "the peer closed the connection");
 }
 
 /* Waits until the socket is ready for `events`. Fails on shutdown, cancellation or timeout. */
@@ -31,12 +31,12 @@ static enum kl_rc wait_for(struct kl__channel *ch, short events, struct kl_err *
         if (rc != KL_OK || silent) {
             kl_pool_wait_end();
             if (rc == KL_E_SHUTTING_DOWN) {
-                return kl_fail(err, rc, "this server is stopping");
+                return kl_fail(err, rc, "the server is shutting down");
             }
             if (rc != KL_OK) {
                 return kl_until_fail(rc, err);
             }
-            return kl_fail(err, KL_E_IO, "it says nothing any more");
+            return kl_fail(err, KL_E_IO, "the peer is not responding");
         }
     }
     kl_pool_wait_end();
@@ -110,7 +110,7 @@ enum kl_rc kl__channel_receive(struct kl__channel *ch, struct kl_buf *ret, struc
     uint32_t len = kl_read_le32(&r);
     kl_buf_clear(ret);
     if (!kl_buf_reserve(ret, len)) {
-        return kl_fail(err, KL_E_TOO_LARGE, "it sent %u bytes at once", len);
+        return kl_fail(err, KL_E_TOO_LARGE, "the peer sent a message of %u bytes, which is too large", len);
     }
     return read_all(ch, ret, len, err);
 }
@@ -136,7 +136,7 @@ static enum kl_rc read_frame(struct kl__channel *ch, uint8_t *ret_type, struct k
     *ret_type = kl_read_u8(&r);
     kl_buf_clear(body);
     if (len > KL__FRAME_MAX || !kl_buf_reserve(body, len)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "it sent a frame that cannot be read");
+        return kl_fail(err, KL_E_INVALID_INPUT, "the peer sent a malformed frame");
     }
     return read_all(ch, body, len, err);
 }
@@ -149,7 +149,7 @@ static enum kl_rc wait_until_taken(struct kl__channel *ch, struct kl_err *err) {
     while (rc == KL_OK && type != KL__FRAME_CHANNEL) {
         rc = read_frame(ch, &type, &body, err);
         if (rc == KL_OK && type == KL__FRAME_REFUSED) {
-            rc = kl_fail(err, KL_E_PERMISSION_DENIED, "it refuses: %.*s",
+            rc = kl_fail(err, KL_E_PERMISSION_DENIED, "the peer rejected the connection: %.*s",
                 KL_FMT(kl_utf8_cut(kl_buf_view(&body), KL__PROBLEM_MAX)));
         }
     }
@@ -209,7 +209,7 @@ static enum kl_rc greet(
 static enum kl_rc secure(struct kl__channel *ch, SSL_CTX *tls, const struct kl__key *key, struct kl_err *err) {
     ch->ssl = SSL_new(tls);
     if (!ch->ssl || SSL_set_fd(ch->ssl, ch->fd) != 1) {
-        return kl_fail(err, KL_E_NOMEM, "TLS cannot be set up");
+        return kl_fail(err, KL_E_NOMEM, "cannot initialize TLS");
     }
     SSL_set_app_data(ch->ssl, (void *)key);
     for (;;) {
@@ -221,7 +221,7 @@ static enum kl_rc secure(struct kl__channel *ch, SSL_CTX *tls, const struct kl__
         KL_TRY(go_on(ch, n, err));
     }
     if (!SSL_session_reused(ch->ssl)) {
-        return kl_fail(err, KL_E_PERMISSION_DENIED, "it does not have the secret that it named");
+        return kl_fail(err, KL_E_PERMISSION_DENIED, "the peer did not authenticate with the cluster secret");
     }
     return KL_OK;
 }

@@ -55,7 +55,7 @@ static enum kl_rc put_base(struct kl_cluster *c, struct kl_position at, struct k
     sem_destroy(&x.done);
     kl__base_encode(answer, &base);
     kl_buf_deinit(&base.members);
-    return x.known ? KL_OK : kl_fail(err, KL_E_AGAIN, "the members have changed while the checkpoint was made");
+    return x.known ? KL_OK : kl_fail(err, KL_E_AGAIN, "the membership changed while the checkpoint was being created");
 }
 
 /* ---- requests ---- */
@@ -74,7 +74,7 @@ static enum kl_rc put_files(struct kl__checkpoints *g, const char *path, struct 
             bytes += (uint64_t)st.st_size;
         }
     }
-    enum kl_rc rc = ok ? KL_OK : kl_fail(err, KL_E_IO, "cannot read %s: %s", path, strerror(errno));
+    enum kl_rc rc = ok ? KL_OK : kl_fail(err, KL_E_IO, "cannot read \"%s\": %s", path, strerror(errno));
     if (dir) {
         closedir(dir);
     }
@@ -102,7 +102,7 @@ static enum kl_rc answer_member(
     kl_autofree char *folder = kl_xprintf("%s/%u", g->folder, from);
     bool is_new = strcmp(rest, "new") == 0;
     if (!is_new && strcmp(rest, "end") != 0) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "checkpoint/%s is a question of a newer KalamDB", rest);
+        return kl_fail(err, KL_E_UNSUPPORTED, "request \"checkpoint/%s\" requires a newer version of KalamDB", rest);
     }
     pthread_mutex_lock(&g->lock);
     (void)kl_dir_remove(folder);
@@ -118,7 +118,7 @@ static enum kl_rc open_file(void *ctx, const char *rest, int *ret_fd, struct kl_
     struct kl__checkpoints *g = ctx;
     kl_autofree char *path = kl_xprintf("%s/%s", g->folder, rest);
     if (strstr(rest, "..") || (*ret_fd = open(path, O_RDONLY | O_CLOEXEC)) < 0) {
-        return kl_fail(err, KL_E_NOT_FOUND, "the checkpoint's file %s is not there any more", rest);
+        return kl_fail(err, KL_E_NOT_FOUND, "checkpoint file \"%s\" no longer exists", rest);
     }
     atomic_store(&g->stale_ms, kl__now_ms() + STALE_MS);
     return KL_OK;
@@ -193,9 +193,9 @@ enum kl_rc kl_cluster_clear(struct kl_cluster *c, struct kl_cleared *ret, struct
     measure(g->folder, &ret->found, &ret->found_bytes);
     enum kl_rc rc = KL_OK;
     if (filled && ret->found) {
-        rc = kl_fail(err, KL_E_EXEC, "node %u is being filled, and may need them", filled);
+        rc = kl_fail(err, KL_E_EXEC, "node %u is receiving a snapshot and may need the checkpoints", filled);
     } else if (kl_dir_remove(g->folder) != KL_OK) {
-        rc = kl_fail(err, KL_E_IO, "cannot remove %s", g->folder);
+        rc = kl_fail(err, KL_E_IO, "cannot remove \"%s\"", g->folder);
     }
     measure(g->folder, &left, &left_bytes);
     pthread_mutex_unlock(&g->lock);

@@ -90,11 +90,11 @@ static void note_error(struct kl_cluster *c, int64_t offset_us) {
     }
     bool is_news = limit_ms != c->warned_clock_ms || c->clock_error_ms < 0;
     if (limit_ms != c->warned_clock_ms && limit_ms > 0) {
-        kl_log_warn("cluster", "the clock of this machine is %.1f s %s the majority's%s: let NTP set it",
+        kl_log_warn("cluster", "the system clock is %.1f s %s the quorum's time%s: synchronize it with NTP",
             (double)error_ms / 1000, offset_us < 0 ? "ahead of" : "behind",
-            limit_ms == KL_CLUSTER_CLOCK_WRONG_MS ? ", so this server goes by theirs and lets others lead" : "");
+            limit_ms == KL_CLUSTER_CLOCK_WRONG_MS ? ", so this node uses the quorum's time and avoids leadership" : "");
     } else if (limit_ms != c->warned_clock_ms) {
-        kl_log_warn("cluster", "the clock of this machine agrees with the majority's again");
+        kl_log_warn("cluster", "the system clock agrees with the quorum's time again");
     }
     c->warned_clock_ms = limit_ms;
     c->clock_error_ms = error_ms;

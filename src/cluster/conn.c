@@ -123,7 +123,7 @@ static enum kl_rc tls_failed(struct kl_err *err) {
     } else if (errno) {
         reason = strerror(errno);
     }
-    return kl_fail(err, KL_E_IO, "%s", reason ? reason : "it closed the connection");
+    return kl_fail(err, KL_E_IO, "%s", reason ? reason : "the peer closed the connection");
 }
 
 /* Classifies a TLS call that returned n <= 0. Returns KL_OK if it can be retried once the socket is readable, or
@@ -136,7 +136,7 @@ static enum kl_rc tls_paused(struct kl__conn *c, int n, bool *ret_writable, stru
         *ret_writable = true;
         return KL_OK;
     case SSL_ERROR_ZERO_RETURN:
-        return kl_fail(err, KL_E_END, "it closed the connection");
+        return kl_fail(err, KL_E_END, "the peer closed the connection");
     default:
         return tls_failed(err);
     }
@@ -223,7 +223,7 @@ static enum kl_rc take_frames(struct kl__conn *c, struct kl_err *err) {
     enum kl_rc rc;
     while ((rc = kl__frame_next(&in, &f, err)) == KL_OK) {
         if (kl_fault("cluster.link.cut")) {
-            return kl_fail(err, KL_E_IO, "the connection was cut");
+            return kl_fail(err, KL_E_IO, "fault point cluster.link.cut");
         }
         KL_TRY(kl__link_frame(c, &f, err));
     }
@@ -266,7 +266,7 @@ static enum kl_rc handshake(struct kl__conn *c, struct kl_err *err) {
         return KL_OK;
     }
     if (!SSL_session_reused(c->ssl)) { /* only the pre-shared key authenticates a peer; a certificate does not */
-        return kl_fail(err, KL_E_PERMISSION_DENIED, "it does not have the secret that it named");
+        return kl_fail(err, KL_E_PERMISSION_DENIED, "the peer did not authenticate with the cluster secret");
     }
     c->state = MEETING;
     watch(c, UV_READABLE);
@@ -298,7 +298,7 @@ static enum kl_rc send_clear(struct kl__conn *c, struct kl_buf *b, struct kl_err
     bool sent = n == (ssize_t)b->len;
     kl_buf_deinit(b);
     if (!sent) {
-        return kl_fail(err, KL_E_IO, "%s", n < 0 ? strerror(errno) : "the socket takes nothing");
+        return kl_fail(err, KL_E_IO, "%s", n < 0 ? strerror(errno) : "short write on the socket");
     }
     return KL_OK;
 }
@@ -320,7 +320,7 @@ static enum kl_rc take_greeting(struct kl__conn *c, struct kl_err *err) {
     ssize_t n = recv(c->fd, c->in.data + c->in.len, wanted - c->in.len, 0);
     if (n <= 0) {
         if (n == 0) {
-            return kl_fail(err, KL_E_END, "it closed the connection");
+            return kl_fail(err, KL_E_END, "the peer closed the connection");
         }
         if (errno == EAGAIN || errno == EINTR) {
             return KL_OK;
@@ -369,7 +369,7 @@ static void on_ready(uv_poll_t *poll, int status, int events) {
         int problem = 0;
         socklen_t len = sizeof problem;
         getsockopt(c->fd, SOL_SOCKET, SO_ERROR, &problem, &len);
-        rc = kl_fail(&err, KL_E_IO, "%s", problem ? strerror(problem) : "it closed the connection");
+        rc = kl_fail(&err, KL_E_IO, "%s", problem ? strerror(problem) : "the peer closed the connection");
     } else {
         rc = go_on(c, events, &err);
     }

@@ -228,7 +228,8 @@ static enum kl_rc step(
     int status = raft_step(&c->raft, event, &u);
     KL_ASSERT(status != RAFT_NOMEM);
     if (status != 0) {
-        return kl_fail(err, KL_E_CORRUPT, "the log of this member contradicts its cluster: %s", raft_strerror(status));
+        return kl_fail(
+            err, KL_E_CORRUPT, "the local Raft log is inconsistent with the cluster: %s", raft_strerror(status));
     }
     save_vote(c); /* the term and vote must be on disk before any message is sent */
     if (u.flags & RAFT_UPDATE_ENTRIES) {
@@ -409,7 +410,7 @@ static enum kl_rc hear_leader(struct kl__core *c, const struct kl__message *m, s
     struct raft_append_entries *a = &part.append_entries;
     struct kl__entry *const *entries = m->entries;
     if (!is_well_formed(a, entries)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "entries behind %llu do not follow each other", a->prev_log_index);
+        return kl_fail(err, KL_E_INVALID_INPUT, "the entries after index %llu are malformed", a->prev_log_index);
     }
     if (a->term < c->term) {
         refuse(c, part.server_id);
@@ -527,7 +528,7 @@ static void hear_behind(struct kl__core *c, uint64_t leader, const struct raft_i
 enum kl_rc kl__core_receive(struct kl__core *c, int64_t now_ms, const struct kl__message *m, struct kl_err *err) {
     kl__core_tick(c, now_ms);
     if (m->raft.server_id == 0 || m->raft.server_id == c->raft.id) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "a message of member %llu", m->raft.server_id);
+        return kl_fail(err, KL_E_INVALID_INPUT, "invalid sender id %llu", m->raft.server_id);
     }
     switch (m->raft.type) {
     case RAFT_APPEND_ENTRIES:
@@ -544,7 +545,7 @@ enum kl_rc kl__core_receive(struct kl__core *c, int64_t now_ms, const struct kl_
         hear_behind(c, m->raft.server_id, &m->raft.install_snapshot);
         return KL_OK;
     }
-    return kl_fail(err, KL_E_INVALID_INPUT, "a message of kind %d", (int)m->raft.type);
+    return kl_fail(err, KL_E_INVALID_INPUT, "unknown message type %d", (int)m->raft.type);
 }
 
 /* ---- leader operations ---- */

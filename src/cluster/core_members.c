@@ -26,7 +26,7 @@ size_t kl__core_committed_members(const struct kl__core *c, struct kl__member re
 static enum kl_rc may_change(struct kl__core *c, int64_t now_ms, struct kl_err *err) {
     uint64_t commit = c->raft.commit_index;
     if (c->raft.configuration_uncommitted_index) {
-        return kl_fail(err, KL_E_OVERLOADED, "another member is just changing");
+        return kl_fail(err, KL_E_OVERLOADED, "another membership change is in progress");
     }
     if (kl__core_term_of(c, commit) == c->term || kl_fault("core.change_own_term")) {
         return KL_OK;
@@ -36,7 +36,7 @@ static enum kl_rc may_change(struct kl__core *c, int64_t now_ms, struct kl_err *
         kl__core_submit(c, now_ms, barrier);
         kl__entry_unref(barrier);
     }
-    return kl_fail(err, KL_E_OVERLOADED, "this member has just begun to lead");
+    return kl_fail(err, KL_E_OVERLOADED, "the leader has not yet committed an entry in its term");
 }
 
 /* Returns true if the member is close enough to the leader to become a voter. It must also have the latest membership
@@ -89,13 +89,14 @@ enum kl_rc kl__core_set_role(
     struct kl_buf bytes = {0};
     kl__core_tick(c, now_ms);
     if (!kl__core_leads(c)) {
-        return kl_fail(err, KL_E_NOT_LEADER, "this member does not lead");
+        return kl_fail(err, KL_E_NOT_LEADER, "this node is not the leader");
     }
     if (member == c->raft.id) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "a leader hands over before it goes");
+        return kl_fail(err, KL_E_INVALID_INPUT, "the leader must transfer leadership before it can be removed");
     }
     if (!change_list(members, &n, member, role) || n > KL__MAX_MEMBERS) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "a member comes, and goes, as one that does not vote; %d are the most",
+        return kl_fail(err, KL_E_INVALID_INPUT,
+            "invalid membership change: a member must join and leave as a non-voter, and the limit is %d members",
             KL__MAX_MEMBERS);
     }
     KL_TRY(may_change(c, now_ms, err));
@@ -106,7 +107,9 @@ enum kl_rc kl__core_set_role(
     struct kl__entry *e = kl__entry_new(KL__ENTRY_MEMBERS, (struct kl_position){0}, &bytes);
     bool ok = kl__core_submit(c, now_ms, e);
     kl__entry_unref(e);
-    return ok ? KL_OK : kl_fail(err, KL_E_OVERLOADED, "too much is under way");
+    return ok ? KL_OK
+              : kl_fail(
+                    err, KL_E_OVERLOADED, "the leader has too many uncommitted entries or is transferring leadership");
 }
 
 static enum kl__role find_role(const struct kl__core *c, uint64_t id) {

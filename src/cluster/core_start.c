@@ -66,11 +66,11 @@ static enum kl_rc check_recovered(struct kl__core *c, struct kl_err *err) {
     struct kl__member members[KL__MAX_MEMBERS];
     size_t n;
     if (base && c->base.configuration.n == 0) {
-        return kl_fail(err, KL_E_CORRUPT, "nothing tells the members of the cluster at entry %" PRIu64, base);
+        return kl_fail(err, KL_E_CORRUPT, "the cluster membership is missing at log entry %" PRIu64, base);
     }
     if (first > KL_MIN(base, c->given) + 1 || last < KL_MAX(base, c->given)) {
         return kl_fail(err, KL_E_CORRUPT,
-            "the log has entries %" PRIu64 " to %" PRIu64 ", and the store all up to %" PRIu64 ": some are missing",
+            "log entries are missing: the log has %" PRIu64 " to %" PRIu64 ", and the store is at entry %" PRIu64,
             first, last, c->given);
     }
     for (uint64_t i = 0; i < c->n_recovered; i++) {
@@ -79,7 +79,8 @@ static enum kl_rc check_recovered(struct kl__core *c, struct kl_err *err) {
         if (e->term < KL_MAX(term, 1) || e->term > c->term || (first + i == base && e->term != c->base.term) ||
             (first + i == 1 && !is_members) ||
             (is_members && !kl__members_decode(kl_slice(e->buf.base, e->buf.len), members, &n))) {
-            return kl_fail(err, KL_E_CORRUPT, "entry %" PRIu64 " of the log does not follow the one before", first + i);
+            return kl_fail(
+                err, KL_E_CORRUPT, "log entry %" PRIu64 " is inconsistent with the preceding entry", first + i);
         }
         term = e->term;
     }

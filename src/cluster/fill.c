@@ -100,7 +100,7 @@ static enum kl_rc ask_for_list(struct kl__fill *f, struct kl_err *err) {
     kl_buf_init(&answer, KL_PEER_TEXT_MAX);
     enum kl_rc rc = ask(f, "checkpoint/new", MAKE_MS, &answer, err);
     if (rc == KL_OK && !decode_list(kl_buf_view(&answer), &f->attempt)) {
-        rc = kl_fail(err, KL_E_INVALID_INPUT, "its list of files cannot be read");
+        rc = kl_fail(err, KL_E_INVALID_INPUT, "the checkpoint's file list is malformed");
     }
     kl_buf_deinit(&answer);
     return rc;
@@ -115,7 +115,7 @@ static enum kl_rc take_source(struct kl__fill *f, struct kl_err *err) {
     bool same = kl_file_read(f->source, source.len, &had, &ignored) == KL_OK && kl_slice_eq(kl_buf_view(&had), source);
     kl_buf_deinit(&had);
     if (!same && kl_path_exists(f->in) && kl_dir_remove(f->in) != KL_OK) {
-        return kl_fail(err, KL_E_IO, "cannot remove %s", f->in);
+        return kl_fail(err, KL_E_IO, "cannot remove \"%s\"", f->in);
     }
     KL_TRY(kl_file_sync_name(f->in, err));
     if (!same) {
@@ -144,7 +144,7 @@ static enum kl_rc sort_out(struct kl__fill *f, struct kl_err *err) {
         ok = fstatat(dirfd(dir), d->d_name, &st, 0) == 0 &&
              (S_ISDIR(st.st_mode) || keep_file(&f->attempt, d->d_name, &st) || unlinkat(dirfd(dir), d->d_name, 0) == 0);
     }
-    enum kl_rc rc = ok ? KL_OK : kl_fail(err, KL_E_IO, "cannot clear %s: %s", f->in, strerror(errno));
+    enum kl_rc rc = ok ? KL_OK : kl_fail(err, KL_E_IO, "cannot clear \"%s\": %s", f->in, strerror(errno));
     if (dir) {
         closedir(dir);
     }
@@ -166,11 +166,13 @@ static enum kl_rc measure(struct kl__fill *f, struct kl_err *err) {
     uint64_t wanted = total - here + KL_MIN(total, SPARE_BYTES);
     if (statvfs(f->in, &fs) == 0 && fs.f_blocks > 0 && (uint64_t)fs.f_bavail * fs.f_frsize < wanted) {
         return kl_fail(err, KL_E_DISK_FULL,
-            "it needs %" PRIu64 " MB beside the old data, and the disk has %" PRIu64
-            ": make room, or start this server with an empty data directory",
+            "the snapshot needs %" PRIu64 " MB in addition to the old data, but only %" PRIu64
+            " MB are free: free disk space, or start this node with an empty data directory",
             (wanted >> 20) + 1, (uint64_t)fs.f_bavail * fs.f_frsize >> 20);
     }
-    kl_log_info("cluster", "node %u has made a checkpoint at entry %" PRIu64 ": %" PRIu64 " KB, %" PRIu64 " are here",
+    kl_log_info("cluster",
+        "node %u created a checkpoint at entry %" PRIu64 ": %" PRIu64 " KB, of which %" PRIu64
+        " KB are already downloaded",
         a->giver, a->base.at.index, total >> 10, here >> 10);
     return KL_OK;
 }
@@ -185,7 +187,7 @@ static enum kl_rc fetch_file(struct kl__fill *f, const struct file *file, struct
     KL_TRY(kl_peer_fetch(f->cluster, &(struct kl_peer_fetch){a->giver, name, path, &until, &f->bytes}, err));
     if (atomic_load(&f->bytes) - before != file->bytes) {
         unlink(path);
-        return kl_fail(err, KL_E_IO, "%s has another size than its list says", file->name);
+        return kl_fail(err, KL_E_IO, "the size of file \"%s\" does not match the checkpoint's file list", file->name);
     }
     return KL_OK;
 }
@@ -259,14 +261,14 @@ static void mark(struct kl__fill *f) {
         return;
     }
     c->out = true;
-    kl_log_info("cluster", "the checkpoint is here: this server starts again from it");
+    kl_log_info("cluster", "snapshot transfer complete; restarting from the checkpoint");
     c->ops->filled(c->ctx);
 }
 
 static void note_failure(struct kl__fill *f) {
     const struct attempt *a = &f->attempt;
     if (a->rc != KL_E_AGAIN && a->rc != KL_E_CANCELLED && strcmp(a->err.msg, f->told.msg) != 0) {
-        kl_log_warn("cluster", "no checkpoint of node %u yet, this server tries again: %s", a->giver, a->err.msg);
+        kl_log_warn("cluster", "snapshot transfer from node %u failed, will retry: %s", a->giver, a->err.msg);
         f->told = a->err;
     }
     f->again_ms = kl__now_ms() + f->pause_ms;
@@ -295,7 +297,7 @@ static void on_done(struct kl_task *t) {
 void kl__fill_begin(struct kl__fill *f, uint16_t leader) {
     if (!f->wanted) {
         kl_log_warn(
-            "cluster", "the log of node %u no longer has all that this server lacks: it fetches a checkpoint", leader);
+            "cluster", "node %u has compacted log entries that this node needs; starting a snapshot transfer", leader);
         f->cluster->reported_ms = 0; /* send a report to the other nodes immediately */
         f->wanted = true;
         f->in_is_stale = false;
@@ -310,7 +312,7 @@ void kl__fill_begin(struct kl__fill *f, uint16_t leader) {
 
 void kl__fill_end(struct kl__fill *f) {
     if (f->wanted) {
-        kl_log_info("cluster", "this server needs no checkpoint any more: the leader's log has what it lacks");
+        kl_log_info("cluster", "snapshot transfer canceled: the leader's log has the entries that this node needs");
         atomic_store(&f->cancelled, true);
     }
     f->wanted = false;

@@ -59,7 +59,7 @@ void kl__node_give_way(struct kl_cluster *c, int64_t now_ms) {
     }
     if (kl__core_hand_over(c->core, now_ms, c->successor)) {
         c->gave_way_ms = now_ms;
-        kl_log_warn("cluster", "this server hands the lead to node %u, because of its %s",
+        kl_log_warn("cluster", "transferring leadership to node %u because of this node's %s",
             (unsigned)(c->successor & KL__NODE_MAX), c->room != KL_ROOM_AMPLE ? "disk" : "clock");
     }
 }

@@ -25,7 +25,7 @@ static enum kl_rc write_first(
     struct kl__entry *first = kl__entry_new(KL__ENTRY_MEMBERS, at, &bytes);
     kl__raft_log_append(c->log, 0, &first, 1, 0);
     kl__entry_unref(first);
-    return kl__raft_log_vote(c->log, at.term, 0) ? KL_OK : kl_fail(err, KL_E_IO, "the log cannot be written");
+    return kl__raft_log_vote(c->log, at.term, 0) ? KL_OK : kl_fail(err, KL_E_IO, "cannot write the Raft log");
 }
 
 /* Initializes the log, saves the incarnation and starts the core. `members` is the payload of entry 1. With neither
@@ -96,8 +96,8 @@ void kl__node_found(struct kl_cluster *c) {
     qsort(list, n, sizeof *list, by_id);
     kl__members_encode(list, n, &members);
     kl_random_bytes(&incarnation.random, sizeof incarnation.random);
-    kl_log_info("cluster", "the cluster \"%s\" begins, with %zu members%s", c->cluster_id, c->n_peers + 1,
-        c->has_data ? " and the data of this one" : "");
+    kl_log_info("cluster", "bootstrapping cluster \"%s\" with %zu members%s", c->cluster_id, c->n_peers + 1,
+        c->has_data ? " and this node's existing data" : "");
     begin(c, incarnation, kl_buf_view(&members));
     for (size_t i = 0; i < c->n_peers && !c->out; i++) {
         kl__node_send_founded(c, c->seen[i].id);
@@ -139,14 +139,14 @@ static bool is_member(struct kl_cluster *c, uint64_t id) {
 static enum kl_rc check_data(const struct kl__hello *a, const struct kl__hello *b, struct kl_err *err) {
     if (a->has_data && b->has_data) {
         return kl_fail(err, KL_E_PERMISSION_DENIED,
-            "nodes %u and %u both have the data of a single server, and a cluster begins with that of one: start the "
+            "nodes %u and %u both have data from a standalone server, but a cluster can start from only one: start the "
             "other with an empty data directory",
             KL_MIN(a->node, b->node), KL_MAX(a->node, b->node));
     }
     if (a->has_data && b->incarnation.number) {
         return kl_fail(err, KL_E_PERMISSION_DENIED,
-            "node %u has the data of a single server, and node %u is in a cluster already: start node %u with an empty "
-            "data directory",
+            "node %u has data from a standalone server, but node %u is already in a cluster: start node %u with an "
+            "empty data directory",
             a->node, b->node, a->node);
     }
     return KL_OK;
@@ -156,8 +156,8 @@ enum kl_rc kl__node_hello(void *ctx, const struct kl__hello *peer, struct kl_err
     struct kl_cluster *c = ctx;
     if (peer->newest_format < kl_format()) {
         return kl_fail(err, KL_E_UNSUPPORTED,
-            "the cluster was upgraded to format %u, and the program of node %u knows formats up to %u: install the "
-            "newer KalamDB there",
+            "the cluster was upgraded to format %u, but node %u supports formats only up to %u: install a newer "
+            "version of KalamDB on that node",
             kl_format(), peer->node, peer->newest_format);
     }
     KL_TRY(kl__node_check_incarnation(c, peer, err));
@@ -166,7 +166,8 @@ enum kl_rc kl__node_hello(void *ctx, const struct kl__hello *peer, struct kl_err
     KL_TRY(kl__peers_admit(c, peer, err));
     if (c->replace_ms == 0 && !peer->incarnation.number && kl__peers_member(c, peer->node) && !is_member(c, peer->id)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED,
-            "node %u has new data, and cluster.replace_after_ms is 0: CLUSTER REMOVE %u, then CLUSTER JOIN it",
+            "node %u has a new data directory, and cluster.replace_after_ms is 0: run CLUSTER REMOVE %u, then CLUSTER "
+            "JOIN",
             peer->node, peer->node);
     }
     return KL_OK;
@@ -224,9 +225,9 @@ static void note_leader(
     struct kl_cluster *c, const struct kl_cluster_state *before, const struct kl_cluster_state *now) {
     if (now->leader && (now->leader != before->leader || now->term != before->term)) {
         kl_count(&c->elections, 1);
-        kl_log_info("cluster", "node %u leads the cluster, in term %" PRIu64, now->leader, now->term);
+        kl_log_info("cluster", "node %u is the leader in term %" PRIu64, now->leader, now->term);
     } else if (before->leader && !now->leader) {
-        kl_log_warn("cluster", "the cluster has no leader, since term %" PRIu64, now->term);
+        kl_log_warn("cluster", "the cluster has no leader in term %" PRIu64, now->term);
     }
 }
 

@@ -47,7 +47,7 @@ enum kl_rc kl__frame_next(struct kl_slice *in, struct kl__frame *ret, struct kl_
     uint8_t type = kl_read_u8(&r), flags = kl_read_u8(&r);
     uint16_t group = kl_read_le16(&r);
     if (len > KL__FRAME_MAX || flags != 0 || group != 0) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "it sent a frame that cannot be read (type %u, %u bytes)", type, len);
+        return kl_fail(err, KL_E_INVALID_INPUT, "the peer sent a malformed frame (type %u, %u bytes)", type, len);
     }
     if (in->len - KL__FRAME_HEAD < len) {
         return KL_E_END;
@@ -265,7 +265,7 @@ static bool complete_entries(struct kl__arrival *a) {
 
 static enum kl_rc add_bytes(struct kl__arrival *a, struct kl_slice bytes, struct kl_err *err) {
     if (bytes.len > a->wanted) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "it sent more than its message has");
+        return kl_fail(err, KL_E_INVALID_INPUT, "the peer sent more bytes than its message declared");
     }
     while (complete_entries(a) && bytes.len > 0) {
         size_t n = KL_MIN(bytes.len, a->heads[a->done].len - a->bytes.len);
@@ -273,7 +273,7 @@ static enum kl_rc add_bytes(struct kl__arrival *a, struct kl_slice bytes, struct
         bytes = kl_slice_from(bytes, n);
         a->wanted -= n;
     }
-    return a->bytes.failed ? kl_fail(err, KL_E_NOMEM, "there is no memory for an entry that it sent") : KL_OK;
+    return a->bytes.failed ? kl_fail(err, KL_E_NOMEM, "out of memory for a log entry from the peer") : KL_OK;
 }
 
 enum kl_rc kl__arrival_begin(struct kl__arrival *a, const struct kl__frame *f, struct kl_err *err) {
@@ -283,7 +283,7 @@ enum kl_rc kl__arrival_begin(struct kl__arrival *a, const struct kl__frame *f, s
     read_message(a, f->type - (unsigned)KL__FRAME_RAFT, &r);
     if (r.failed) {
         kl__arrival_end(a);
-        return kl_fail(err, KL_E_INVALID_INPUT, "it sent a message that cannot be read (type %u)", f->type);
+        return kl_fail(err, KL_E_INVALID_INPUT, "the peer sent a malformed message (type %u)", f->type);
     }
     return a->m.raft.type == RAFT_APPEND_ENTRIES ? add_bytes(a, kl_slice(r.ptr, (size_t)(r.end - r.ptr)), err) : KL_OK;
 }
@@ -293,7 +293,7 @@ enum kl_rc kl__arrival_part(struct kl__arrival *a, struct kl_slice body, struct 
     kl_reader_init(&r, body);
     a->m.clock_ms = (int64_t)kl_read_le64(&r);
     if (r.failed || a->wanted == 0) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "it sent a part of no message");
+        return kl_fail(err, KL_E_INVALID_INPUT, "the peer sent an unexpected message part");
     }
     return add_bytes(a, kl_slice(r.ptr, (size_t)(r.end - r.ptr)), err);
 }

@@ -78,16 +78,17 @@ static enum kl_rc explain(enum verdict v, unsigned protocol, struct kl_err *err)
         return KL_OK;
     case OTHER_PROTOCOL:
         return kl_fail(err, KL_E_UNSUPPORTED,
-            "it speaks version %u of the protocol between members, this one version %u: update the older", protocol,
-            KL__PROTOCOL);
+            "the peer uses cluster protocol version %u, but this node uses version %u: upgrade the older node",
+            protocol, KL__PROTOCOL);
     case OTHER_SECRET:
-        return kl_fail(err, KL_E_PERMISSION_DENIED, "it has another secret: auth.jwt_secret has to be the same");
+        return kl_fail(err, KL_E_PERMISSION_DENIED,
+            "the peer has a different secret: auth.jwt_secret must be the same on all nodes");
     case OTHER_CLUSTER:
-        return kl_fail(err, KL_E_PERMISSION_DENIED, "it has another cluster.cluster_id");
+        return kl_fail(err, KL_E_PERMISSION_DENIED, "the peer has a different cluster.cluster_id");
     case NO_MEMBER:
         break;
     }
-    return kl_fail(err, KL_E_INVALID_INPUT, "it is no member of a KalamDB cluster");
+    return kl_fail(err, KL_E_INVALID_INPUT, "the peer is not a KalamDB cluster node");
 }
 
 /* Finds the first of the dialing node's keys that matches a local key, and returns its index in both lists. Otherwise
@@ -212,10 +213,10 @@ enum kl_rc kl__hello_decode(struct kl_slice body, struct kl__hello *ret, struct 
     h.has_data = kl_read_u8(&r) != 0;
     h.newest_format = kl_read_le16(&r);
     if (r.failed || h.node == 0 || h.node > KL__NODE_MAX || (h.id & KL__NODE_MAX) != h.node) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "its hello cannot be read");
+        return kl_fail(err, KL_E_INVALID_INPUT, "the peer sent a malformed hello");
     }
     if (h.rpc_addr.len > KL__ADDRESS_MAX || h.api_addr.len > KL__ADDRESS_MAX) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "its addresses are longer than %d bytes", KL__ADDRESS_MAX);
+        return kl_fail(err, KL_E_INVALID_INPUT, "the peer's address exceeds the limit of %d bytes", KL__ADDRESS_MAX);
     }
     *ret = h;
     return KL_OK;

@@ -29,7 +29,7 @@ enum kl_rc kl_cluster_read(struct kl_cluster *c, uint64_t index, struct kl_log_e
     }
     if (*ret_n == 0) {
         return kl_fail(err, KL_E_NOT_FOUND,
-            "the log of node %u has entry %" PRIu64 " no longer: see cluster.log_keep_bytes", c->self.node, index);
+            "the log of node %u no longer has entry %" PRIu64 ": see cluster.log_keep_bytes", c->self.node, index);
     }
     return KL_OK;
 }

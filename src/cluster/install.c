@@ -69,7 +69,7 @@ static enum kl_rc read_mark(const char *path, struct kl__raft_log_found *ret, st
     struct kl_buf file = {0};
     enum kl_rc rc = kl_file_read(path, FILE_MAX, &file, err);
     if (rc == KL_OK && !decode_mark(kl_buf_view(&file), ret)) {
-        rc = kl_fail(err, KL_E_CORRUPT, "%s is damaged: start this server with an empty data directory", path);
+        rc = kl_fail(err, KL_E_CORRUPT, "file \"%s\" is corrupt: start this node with an empty data directory", path);
     }
     kl_buf_deinit(&file);
     return rc;
@@ -79,7 +79,7 @@ static enum kl_rc read_mark(const char *path, struct kl__raft_log_found *ret, st
 
 static enum kl_rc move(const char *from, const char *to, struct kl_err *err) {
     if (kl_fault("fill.move") ? (errno = EIO, true) : rename(from, to) != 0) {
-        return kl_fail(err, KL_E_IO, "cannot move %s to %s: %s", from, to, strerror(errno));
+        return kl_fail(err, KL_E_IO, "cannot move \"%s\" to \"%s\": %s", from, to, strerror(errno));
     }
     KL_TRY(kl_file_sync_name(to, err));
     return kl_file_sync_name(from, err);
@@ -109,7 +109,7 @@ enum kl_rc kl__log_begin_behind(
     unlink(path); /* so that the file's existence shows that the new base was written */
     kl__raft_log_forget(l, &base, base.at.index + 1);
     bool ok = kl__raft_log_vote(l, log->term, log->vote) && kl_path_exists(path);
-    return ok ? KL_OK : kl_fail(err, KL_E_IO, "the log in %s cannot be written", folder);
+    return ok ? KL_OK : kl_fail(err, KL_E_IO, "cannot write the Raft log in \"%s\"", folder);
 }
 
 static enum kl_rc remove_segments(const char *folder, struct kl_err *err) {
@@ -118,7 +118,8 @@ static enum kl_rc remove_segments(const char *folder, struct kl_err *err) {
     for (struct dirent *d; ok && (d = readdir(dir));) {
         ok = strncmp(d->d_name, "log-", 4) != 0 || unlinkat(dirfd(dir), d->d_name, 0) == 0;
     }
-    enum kl_rc rc = ok ? KL_OK : kl_fail(err, KL_E_IO, "cannot remove the log in %s: %s", folder, strerror(errno));
+    enum kl_rc rc =
+        ok ? KL_OK : kl_fail(err, KL_E_IO, "cannot remove the Raft log in \"%s\": %s", folder, strerror(errno));
     if (dir) {
         closedir(dir);
     }
@@ -159,8 +160,8 @@ enum kl_rc kl_cluster_install(const char *folder, const char *store, struct kl_e
     kl_buf_deinit(&log.base.members);
     KL_TRY(rc);
     if (kl_fault("fill.unmark") ? (errno = EIO, true) : unlink(path) != 0) {
-        return kl_fail(err, KL_E_IO, "cannot remove %s: %s", path, strerror(errno));
+        return kl_fail(err, KL_E_IO, "cannot remove \"%s\": %s", path, strerror(errno));
     }
-    kl_log_info("cluster", "this server goes on from the checkpoint, behind entry %" PRIu64, log.base.at.index);
+    kl_log_info("cluster", "installed the snapshot; continuing after entry %" PRIu64, log.base.at.index);
     return kl_file_sync_name(path, err);
 }

@@ -14,7 +14,7 @@
 #include "cluster/node.h"
 
 static void set_role(struct kl_cluster *c, int64_t now_ms, uint64_t id, enum kl__role role) {
-    static const char *const became[] = {"is no member any more", "is a member without a vote", "votes"};
+    static const char *const became[] = {"is no longer a member", "is now a non-voter", "is now a voter"};
     struct kl_err err;
     if (kl__core_set_role(c->core, now_ms, id, role, &err) == KL_OK) {
         kl_log_info("cluster", "node %u %s", (unsigned)(id & KL__NODE_MAX), became[role]);

@@ -118,7 +118,7 @@ static void tell(struct kl__links *l, struct kl__peer *p, const char *address, c
     if (p) {
         kl_log_warn("cluster", "no connection to node %u at %s: %s", p->node, address, why);
     } else {
-        kl_log_warn("cluster", "a connection from %s was refused: %s", address, why);
+        kl_log_warn("cluster", "rejected a connection from %s: %s", address, why);
     }
 }
 
@@ -173,7 +173,7 @@ static enum kl_rc check_twin(const struct kl__peer *p, const struct kl__hello *h
                         (kl_slice_eq_str(h->rpc_addr, p->said_addr) || kl__now_ms() - p->open->heard_ms > TWIN_MS))) {
         return KL_OK;
     }
-    kl_fail(err, KL_E_PERMISSION_DENIED, "two members have the node id %u: the ones at %s and at %.*s", h->node,
+    kl_fail(err, KL_E_PERMISSION_DENIED, "duplicate node id %u: used by the servers at %s and %.*s", h->node,
         p->said_addr, KL_FMT(h->rpc_addr));
     kl__conn_frame(p->open, KL__FRAME_TWIN, kl_slice_str(err->msg));
     return KL_E_PERMISSION_DENIED;
@@ -185,12 +185,13 @@ static enum kl_rc check_hello(
     struct kl__links *l = c->links;
     const struct kl__hello *self = l->o.self;
     if (h->node == self->node) {
-        return kl_fail(err, KL_E_PERMISSION_DENIED, "two members have the node id %u: the ones at %.*s and at %.*s",
+        return kl_fail(err, KL_E_PERMISSION_DENIED, "duplicate node id %u: used by the servers at %.*s and %.*s",
             h->node, KL_FMT(h->rpc_addr), KL_FMT(self->rpc_addr));
     }
     if (c->peer && c->peer->node != h->node) {
-        return kl_fail(err, KL_E_PERMISSION_DENIED, "cluster.peers of node %u has node %u there, but it is node %u",
-            self->node, c->peer->node, h->node);
+        return kl_fail(err, KL_E_PERMISSION_DENIED,
+            "cluster.peers of node %u lists node %u at this address, but node %u responded", self->node, c->peer->node,
+            h->node);
     }
     KL_TRY(l->o.ops->hello(l->o.ctx, h, err));
     *ret = find_peer(l, h->node);
@@ -212,7 +213,7 @@ static enum kl_rc meet(struct kl__conn *c, const struct kl__frame *f, struct kl_
     struct kl__hello h;
     struct kl__peer *p = NULL;
     if (f->type != KL__FRAME_HELLO && f->type != KL__FRAME_CHANNEL) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "it began with a frame of type %u", f->type);
+        return kl_fail(err, KL_E_INVALID_INPUT, "the peer sent a frame of type %u instead of a hello", f->type);
     }
     KL_TRY(kl__hello_decode(f->body, &h, err));
     if (check_hello(c, &h, &p, err) != KL_OK) {
@@ -221,10 +222,10 @@ static enum kl_rc meet(struct kl__conn *c, const struct kl__frame *f, struct kl_
     }
     if (f->type == KL__FRAME_CHANNEL) { /* on_closed hands the socket off once the event loop has released it */
         c->given_from = h.node;
-        return kl_fail(err, KL_E_END, "it is given away");
+        return kl_fail(err, KL_E_END, "the connection became a channel");
     }
     if (p->open) {
-        kl__link_drop(p->open, KL_E_END, "it connected anew");
+        kl__link_drop(p->open, KL_E_END, "the peer opened a new connection");
     }
     c->links->strangers -= c->peer == NULL;
     c->peer = p;
@@ -256,7 +257,7 @@ static enum kl_rc take_message(struct kl__conn *c, const struct kl__frame *f, st
     bool appends = f->type == KL__FRAME_RAFT + RAFT_APPEND_ENTRIES;
     struct kl__arrival *a = appends ? &c->arrival : &other;
     if (a->wanted > 0) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "it sent a message inside another");
+        return kl_fail(err, KL_E_INVALID_INPUT, "the peer sent a message before completing the previous one");
     }
     KL_TRY(kl__arrival_begin(a, f, err));
     if (a->wanted == 0) {
@@ -312,13 +313,14 @@ static void hear_of_twin(struct kl__conn *c, struct kl_slice text) {
     char *told = c->links->twin_problem;
     if (!kl_slice_eq_str(text, told)) {
         snprintf(told, sizeof c->links->twin_problem, "%.*s", KL_FMT(text));
-        kl_log_warn("cluster", "node %u says that %s", c->peer->node, told);
+        kl_log_warn("cluster", "node %u reports: %s", c->peer->node, told);
     }
 }
 
 enum kl_rc kl__link_frame(struct kl__conn *c, const struct kl__frame *f, struct kl_err *err) {
     if (f->type == KL__FRAME_REFUSED) {
-        return kl_fail(err, KL_E_PERMISSION_DENIED, "it refuses: %.*s", KL_FMT(kl_utf8_cut(f->body, KL__PROBLEM_MAX)));
+        return kl_fail(err, KL_E_PERMISSION_DENIED, "the peer rejected the connection: %.*s",
+            KL_FMT(kl_utf8_cut(f->body, KL__PROBLEM_MAX)));
     }
     if (c->state != OPEN) {
         return c->state == MEETING ? meet(c, f, err) : KL_OK;
@@ -336,7 +338,7 @@ enum kl_rc kl__link_frame(struct kl__conn *c, const struct kl__frame *f, struct 
     } else if (f->type >= KL__FRAME_NODE && f->type < KL__FRAME_NODE_END) {
         c->links->o.ops->frame(c->links->o.ctx, c->peer->shown.id, f);
     } else {
-        return kl_fail(err, KL_E_INVALID_INPUT, "it sent a frame of the unknown type %u", f->type);
+        return kl_fail(err, KL_E_INVALID_INPUT, "the peer sent a frame of unknown type %u", f->type);
     }
     return KL_OK;
 }
@@ -372,7 +374,7 @@ static void take_addresses(struct kl__peer *p, int status, const char *problem, 
         }
     }
     if (p->n_addresses == 0) {
-        tell(p->links, p, p->rpc_addr, status ? problem : "the name has no address");
+        tell(p->links, p, p->rpc_addr, status ? problem : "the host name has no addresses");
         retry_later(p);
     }
 }
@@ -446,10 +448,10 @@ static void dial_when_due(struct kl__peer *p, int64_t now_ms) {
 static void check_conn(struct kl__conn *c, int64_t now_ms) {
     if (c->state != OPEN) {
         if (now_ms > c->deadline_ms) {
-            kl__link_drop(c, KL_E_TIMEOUT, "it does not answer");
+            kl__link_drop(c, KL_E_TIMEOUT, "timed out establishing the connection");
         }
     } else if (now_ms - c->heard_ms > SILENT_MS) {
-        kl__link_drop(c, KL_E_TIMEOUT, "it says nothing any more");
+        kl__link_drop(c, KL_E_TIMEOUT, "the peer is not responding");
     } else if (now_ms - c->ping_ms >= PING_MS) {
         c->ping_ms = now_ms;
         send_ping(c);
@@ -534,7 +536,7 @@ static enum kl_rc start_listening(struct kl__links *l, const char *address, stru
     char host[KL__ADDRESS_MAX + 1], port[8];
     struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICHOST | AI_NUMERICSERV}, *list = NULL;
     if (!kl__split_address(address, host, port)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "cluster.rpc_addr: \"%s\" is no host:port", address);
+        return kl_fail(err, KL_E_INVALID_INPUT, "invalid cluster.rpc_addr \"%s\": expected host:port", address);
     }
     l->listen_fd = -1;
     errno = EADDRNOTAVAIL;
@@ -554,7 +556,7 @@ static enum kl_rc start_listening(struct kl__links *l, const char *address, stru
         }
     }
     if (l->listen_fd < 0) {
-        return kl_fail(err, KL_E_IO, "cannot listen for other members at %s: %s", address, strerror(errno));
+        return kl_fail(err, KL_E_IO, "cannot listen for cluster connections on %s: %s", address, strerror(errno));
     }
     return KL_OK;
 }
@@ -565,14 +567,15 @@ static enum kl_rc add_peers(struct kl__links *l, struct kl_err *err) {
     for (size_t i = 0; i < l->o.n_peers; i++) {
         const struct kl__link_peer *from = &l->o.peers[i];
         if (i == KL__PEERS_MAX) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "cluster.peers: at most %d are possible", KL__PEERS_MAX);
+            return kl_fail(err, KL_E_INVALID_INPUT, "cluster.peers exceeds the limit of %d peers", KL__PEERS_MAX);
         }
         if (!kl__split_address(from->rpc_addr, host, port)) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "cluster.peers: \"%s\" is no host:port", from->rpc_addr);
+            return kl_fail(
+                err, KL_E_INVALID_INPUT, "invalid address \"%s\" in cluster.peers: expected host:port", from->rpc_addr);
         }
         if (from->node == 0 || from->node > KL__NODE_MAX || from->node == l->o.self->node || find_peer(l, from->node)) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "cluster.peers: the node id %u is taken, or not from 1 to %d",
-                from->node, KL__NODE_MAX);
+            return kl_fail(err, KL_E_INVALID_INPUT,
+                "node id %u in cluster.peers is a duplicate or is not between 1 and %d", from->node, KL__NODE_MAX);
         }
         struct kl__peer *p = &l->peers[l->n_peers++];
         *p = (struct kl__peer){.links = l, .node = from->node, .rpc_addr = kl_xstrdup(from->rpc_addr)};
@@ -612,7 +615,7 @@ enum kl_rc kl__links_new(const struct kl__links_options *o, struct kl__links **r
     l->listen_fd = -1;
     l->tls = kl__tls_new();
     char *address = kl_xprintf("%.*s", KL_FMT(o->self->rpc_addr));
-    enum kl_rc rc = l->tls ? add_peers(l, err) : kl_fail(err, KL_E_INTERNAL, "TLS cannot be set up");
+    enum kl_rc rc = l->tls ? add_peers(l, err) : kl_fail(err, KL_E_INTERNAL, "cannot initialize TLS");
     rc = rc == KL_OK ? start_listening(l, address, err) : rc;
     free(address);
     if (rc != KL_OK) {

@@ -46,14 +46,15 @@ static enum kl_rc decode(struct kl_slice file, const char *path, const char *clu
     ret->incarnation.random = kl_read_le64(&r);
     struct kl_slice cluster = kl_read_lstr(&r);
     if (!known || r.failed || r.ptr != r.end) {
-        return kl_fail(err, KL_E_CORRUPT, "%s is damaged", path);
+        return kl_fail(err, KL_E_CORRUPT, "file \"%s\" is corrupt", path);
     }
     if (!kl_slice_eq_str(cluster, cluster_id)) {
         return kl_fail(err, KL_E_INVALID_INPUT,
-            "this data belongs to the cluster \"%.*s\", and cluster.cluster_id is \"%s\"", KL_FMT(cluster), cluster_id);
+            "the data directory belongs to cluster \"%.*s\", but cluster.cluster_id is \"%s\"", KL_FMT(cluster),
+            cluster_id);
     }
     if ((ret->id & KL__NODE_MAX) != node) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "this data belongs to node %u, and cluster.node_id is %u",
+        return kl_fail(err, KL_E_INVALID_INPUT, "the data directory belongs to node %u, but cluster.node_id is %u",
             (unsigned)(ret->id & KL__NODE_MAX), node);
     }
     return KL_OK;
@@ -102,7 +103,8 @@ void kl__node_retire(struct kl_cluster *c, const struct kl_err *why) {
     kl_autofree char *path = kl_xprintf("%s/retired", c->folder), *line = kl_xprintf("%s\n", why->msg);
     struct kl_err err;
     if (!c->out && kl_file_write_atomic(path, kl_slice_str(line), 0600, &err) != KL_OK) {
-        kl_log_error("cluster", "do not start this server again with its data, which cannot be marked: %s", err.msg);
+        kl_log_error(
+            "cluster", "cannot mark the data directory as retired; do not start this node with it again: %s", err.msg);
     }
     kl__node_drop_out(c, why);
 }

@@ -79,7 +79,7 @@ static unsigned core_read(void *ctx, uint64_t index, struct kl__entry **ret_entr
     struct kl_cluster *c = ctx;
     unsigned got = kl__raft_log_read(c->log, index, ret_entries, n);
     if (n > 0 && got == 0 && !c->is_unreadable) {
-        kl_log_error("cluster", "the log cannot be read at entry %" PRIu64 ": members that lack it wait. %s", index,
+        kl_log_error("cluster", "cannot read log entry %" PRIu64 "; nodes that need it cannot catch up. %s", index,
             KL__CORRUPT_LOG_HINT);
     }
     c->is_unreadable = n > 0 && got == 0;
@@ -339,7 +339,7 @@ enum kl_rc kl_cluster_commit(struct kl_cluster *c, struct kl_buf *entry, struct 
         return kl__node_not_leader(c, err);
     }
     if (rc != KL_OK) {
-        return kl_fail(err, rc, "The write may or may not have happened: the cluster's leader changed");
+        return kl_fail(err, rc, "the write may or may not have been committed because the cluster's leader changed");
     }
     return KL_OK;
 }
@@ -454,8 +454,9 @@ enum kl_rc kl__node_open_log(struct kl_cluster *c, struct kl_err *err) {
     }
     kl_buf_deinit(&found.base.members);
     if (c->core && c->has_data && found.base.at.index != KL__DATA_INDEX) {
-        return kl_fail(
-            err, KL_E_CORRUPT, "the store is a single server's, and %s is of another one's cluster", c->folder);
+        return kl_fail(err, KL_E_CORRUPT,
+            "the store belongs to a standalone server, but the Raft log in \"%s\" belongs to a different cluster",
+            c->folder);
     }
     KL_TRY(kl__raft_log_replay(c->log, c->core ? log_found : ignore_found, c, err));
     if (!c->core) {

@@ -23,8 +23,8 @@ static void on_message(void *ctx, const struct kl__message *m) {
     }
     enum kl_rc rc = kl__core_receive(c->core, kl__now_ms(), m, &err);
     if (rc == KL_E_INVALID_INPUT) {
-        kl_log_warn(
-            "cluster", "node %u sent what no member sends: %s", (unsigned)(m->raft.server_id & KL__NODE_MAX), err.msg);
+        kl_log_warn("cluster", "node %u sent an invalid Raft message: %s", (unsigned)(m->raft.server_id & KL__NODE_MAX),
+            err.msg);
     } else if (rc != KL_OK) {
         kl__node_retire_conflict(c, m->raft.server_id, &err);
     }
@@ -146,7 +146,8 @@ static void free_peer(struct kl_cluster_peer *p) {
 static enum kl_rc open_links(struct kl_cluster *c, const struct kl_cluster_options *o, struct kl_err *err) {
     struct kl__link_peer peers[KL__PEERS_MAX];
     if (o->secret.len == 0) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "a cluster needs a secret: set auth.jwt_secret, the same on all nodes");
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "a cluster requires a secret: set auth.jwt_secret to the same value on all nodes");
     }
     kl__keys_init(&c->keys, o->cluster_id, o->secret, o->previous_secret);
     c->hello = (struct kl__hello){.node = c->self.node,
@@ -211,11 +212,11 @@ static struct kl_cluster *new_cluster(const struct kl_cluster_options *o) {
 
 enum kl_rc kl_cluster_open(const struct kl_cluster_options *o, struct kl_cluster **ret, struct kl_err *err) {
     if (o->n_peers > KL__PEERS_MAX) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "cluster.peers: at most %d are possible", KL__PEERS_MAX);
+        return kl_fail(err, KL_E_INVALID_INPUT, "cluster.peers exceeds the limit of %d peers", KL__PEERS_MAX);
     }
     struct kl_cluster *c = new_cluster(o);
     c->loop = kl_loop_new(0);
-    enum kl_rc rc = c->loop ? kl_dir_make(c->folder, 0700, err) : kl_fail(err, KL_E_IO, "no file descriptors are left");
+    enum kl_rc rc = c->loop ? kl_dir_make(c->folder, 0700, err) : kl_fail(err, KL_E_IO, "out of file descriptors");
     if (rc == KL_OK) {
         rc = kl__identity_load(c->folder, c->cluster_id, c->self.node, &c->identity, err);
     }
@@ -224,8 +225,7 @@ enum kl_rc kl_cluster_open(const struct kl_cluster_options *o, struct kl_cluster
     rc = rc == KL_OK ? kl__node_open_log(c, err) : rc;
     if (rc == KL_OK) {
         kl_loop_post(c->loop, &c->start);
-        rc = kl_loop_start(c->loop) == KL_OK ? KL_OK
-                                             : kl_fail(err, KL_E_NOMEM, "the cluster's thread cannot be started");
+        rc = kl_loop_start(c->loop) == KL_OK ? KL_OK : kl_fail(err, KL_E_NOMEM, "cannot start the cluster thread");
     }
     if (rc == KL_E_CORRUPT) {
         kl_err_hint(err, KL__CORRUPT_LOG_HINT);

@@ -112,8 +112,7 @@ enum kl_rc kl__peers_add(struct kl_cluster *c, uint16_t node, struct kl_err *err
     }
     if (c->n_peers == KL__PEERS_MAX) {
         return kl_fail(err, KL_E_EXEC,
-            "node %u knows %d other servers, which are the most: take removed ones out of its cluster.peers, and "
-            "restart it",
+            "node %u has reached the limit of %d peers: delete removed nodes from its cluster.peers, and restart it",
             c->self.node, KL__PEERS_MAX);
     }
     kl__links_add(c->links, node);
@@ -144,7 +143,7 @@ enum kl_rc kl__peers_admit(struct kl_cluster *c, const struct kl__hello *peer, s
         return kl__peers_add(c, peer->node, err);
     }
     bool removed = kl__peers_committed(c, peer->node, true) != 0;
-    return kl_fail(err, KL_E_PERMISSION_DENIED, "node %u %s of node %u: it joins by CLUSTER JOIN %u '%.*s' '%.*s'",
+    return kl_fail(err, KL_E_PERMISSION_DENIED, "node %u %s of node %u: to add it, run CLUSTER JOIN %u '%.*s' '%.*s'",
         peer->node, removed ? "was removed from the cluster" : "is not in cluster.peers", c->self.node, peer->node,
         KL_FMT(peer->rpc_addr), KL_FMT(peer->api_addr));
 }
@@ -176,8 +175,8 @@ void kl__peers_take_list(struct kl_cluster *c, struct kl_slice body) {
 void kl__peers_take_removed(struct kl_cluster *c, uint64_t from) {
     struct kl_err err;
     kl_fail(&err, KL_E_PERMISSION_DENIED,
-        "node %u was removed from the cluster, as node %u has told it. To take it again, start it with an empty data "
-        "directory and say CLUSTER JOIN %u",
+        "node %u was removed from the cluster, according to node %u. To add it again, start it with an empty data "
+        "directory and run CLUSTER JOIN %u",
         c->self.node, (unsigned)(from & KL__NODE_MAX), c->self.node);
     kl__node_retire(c, &err);
 }

@@ -37,7 +37,7 @@ static bool is_disk_full(void) { return errno == ENOSPC || errno == EDQUOT; }
 static void broken(struct kl__raft_log *l, const char *doing, const char *path) {
     if (l->err.rc == KL_OK) {
         enum kl_rc rc = is_disk_full() ? KL_E_DISK_FULL : KL_E_IO;
-        kl_fail(&l->err, rc, "cannot %s %s: %s", doing, path, strerror(errno));
+        kl_fail(&l->err, rc, "cannot %s \"%s\": %s", doing, path, strerror(errno));
         l->failed(l->ctx, &l->err);
     }
 }
@@ -183,7 +183,7 @@ static bool allocate_next(struct kl__raft_log *l, size_t bytes) {
     l->next_allocated = KL_MAX(l->next_allocated, l->next_bytes);
     if (!open_next(l)) {
         if (!is_disk_full()) {
-            broken(l, "make a file in", l->folder);
+            broken(l, "create a file in", l->folder);
         }
         return false;
     }
@@ -202,7 +202,7 @@ static void begin_segment(struct kl__raft_log *l) {
     if (l->err.rc != KL_OK || rename(next, path) != 0) {
         l->lacks_reserve = true;
         if (!is_disk_full()) {
-            broken(l, "make", path);
+            broken(l, "create", path);
         }
         return;
     }
@@ -216,7 +216,7 @@ static void begin_segment(struct kl__raft_log *l) {
     l->next_fd = -1;
     l->next_bytes = l->next_allocated = l->at = 0;
     if (fsync(l->folder_fd) != 0) {
-        broken(l, "make", path);
+        broken(l, "create", path);
     }
     put(l, (struct kl__record){.kind = KL__RECORD_VOTE, .term = l->term, .index = l->vote});
 }
@@ -264,7 +264,7 @@ static void forget(struct kl__raft_log *l, struct job *j) {
     kl_buf_deinit(&bytes);
     kl_buf_deinit(&j->base.members);
     if (err.rc != KL_OK && !l->keeps_all) {
-        kl_log_warn("cluster", "the log cannot be cut, and grows: %s", err.msg);
+        kl_log_warn("cluster", "cannot compact the Raft log, so it keeps growing: %s", err.msg);
     }
     l->keeps_all = !written;
     if (!written) {

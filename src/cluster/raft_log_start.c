@@ -16,7 +16,7 @@
 #include <xxhash.h>
 
 static enum kl_rc damaged(const struct kl__raft_log *l, uint64_t position, struct kl_err *err) {
-    return kl_fail(err, KL_E_CORRUPT, "%s/log-%08x is damaged at byte %u, which was on disk before", l->folder,
+    return kl_fail(err, KL_E_CORRUPT, "%s/log-%08x is corrupt at byte %u, which had been synced to disk", l->folder,
         (uint32_t)(position >> 32), (uint32_t)position);
 }
 
@@ -92,7 +92,7 @@ static enum kl_rc end_last_segment(struct kl__raft_log *l, struct kl_err *err) {
         l->segment--;
     }
     if (!ok) {
-        kl_fail(err, KL_E_IO, "cannot cut the end of %s: %s", path, strerror(errno));
+        kl_fail(err, KL_E_IO, "cannot truncate \"%s\": %s", path, strerror(errno));
     }
     if (fd >= 0) {
         close(fd);
@@ -104,7 +104,7 @@ static enum kl_rc read_segment(struct kl__raft_log *l, uint32_t segment, struct 
     kl_autofree char *path = kl__segment_path(l->folder, segment);
     kl_buf_clear(ret);
     enum kl_rc rc = kl_file_read(path, LARGEST_SEGMENT, ret, err);
-    return rc == KL_E_NOT_FOUND ? kl_fail(err, KL_E_CORRUPT, "%s is missing", path) : rc;
+    return rc == KL_E_NOT_FOUND ? kl_fail(err, KL_E_CORRUPT, "log segment \"%s\" is missing", path) : rc;
 }
 
 enum kl_rc kl__raft_log_replay(struct kl__raft_log *l, kl__raft_log_each *each, void *ctx, struct kl_err *err) {
@@ -162,7 +162,7 @@ static enum kl_rc find_base(const struct kl__raft_log *l, struct kl__raft_log_ba
         kl_buf_slice(&base->members, kl_read_bytes(&r, file.len < 32 ? SIZE_MAX : file.len - 32));
         uint64_t sum = kl_read_le64(&r);
         if (r.failed || sum != XXH3_64bits(file.data, file.len - 8)) {
-            rc = kl_fail(err, KL_E_CORRUPT, "%s is damaged", path);
+            rc = kl_fail(err, KL_E_CORRUPT, "file \"%s\" is corrupt", path);
         }
     }
     kl_buf_deinit(&file);
@@ -173,7 +173,7 @@ static enum kl_rc find_base(const struct kl__raft_log *l, struct kl__raft_log_ba
 static enum kl_rc find_segments(struct kl__raft_log *l, struct kl_err *err) {
     DIR *dir = opendir(l->folder);
     if (!dir) {
-        return kl_fail(err, KL_E_IO, "cannot read %s: %s", l->folder, strerror(errno));
+        return kl_fail(err, KL_E_IO, "cannot read \"%s\": %s", l->folder, strerror(errno));
     }
     for (struct dirent *d; (d = readdir(dir));) {
         char *end = d->d_name;
@@ -205,7 +205,8 @@ enum kl_rc kl__raft_log_open(const struct kl__raft_log_options *o, struct kl__ra
     pthread_mutex_init(&l->lock, NULL);
     pthread_cond_init(&l->voted, NULL);
     kl_buf_init(&l->out, LARGEST_SEGMENT);
-    enum kl_rc rc = l->folder_fd < 0 ? kl_fail(err, KL_E_IO, "cannot open %s: %s", o->folder, strerror(errno)) : KL_OK;
+    enum kl_rc rc =
+        l->folder_fd < 0 ? kl_fail(err, KL_E_IO, "cannot open \"%s\": %s", o->folder, strerror(errno)) : KL_OK;
     rc = rc == KL_OK ? find_segments(l, err) : rc;
     rc = rc == KL_OK ? find_base(l, &found.base, err) : rc;
     rc = rc == KL_OK ? find_vote(l, &found, err) : rc;

@@ -33,7 +33,7 @@ static bool name_away(const struct kl_cluster *c, int64_t now_ms, struct kl_buf 
         kl_duration_text(silent_ms / 1000, time, sizeof time);
         kl_buf_printf(out, "%snode %u ", away++ > 0 ? ", " : "", v->node);
         if (v->shown) {
-            kl_buf_printf(out, "has been silent for %s%s", was_heard ? "" : "at least ", time);
+            kl_buf_printf(out, "has not responded for %s%s", was_heard ? "" : "at least ", time);
         } else {
             kl_buf_puts(out, "has lost its data");
         }
@@ -47,8 +47,8 @@ void kl__node_note_majority(struct kl_cluster *c, int64_t now_ms) {
     if (c->core && !c->state.leader && name_away(c, now_ms, &away)) {
         struct kl_position last = kl__core_last(c->core);
         snprintf(text, sizeof text,
-            "The cluster has no majority: %.*s. Start them again. If they are lost for good, stop all servers, and run "
-            "kalamdb-server --cluster-recover at the one with the highest term and then index: node %u has term "
+            "the cluster has no quorum: %.*s. Restart these nodes. If they are permanently lost, stop all nodes and "
+            "run kalamdb-server --cluster-recover on the one with the highest term, then index: node %u has term "
             "%" PRIu64 ", index %" PRIu64,
             KL_FMT(kl_slice_head(kl_buf_view(&away), 180)), c->self.node, last.term, last.index);
     }
@@ -78,8 +78,9 @@ enum kl_rc kl__node_check_incarnation(struct kl_cluster *c, const struct kl__hel
     }
     if (kl__cluster_of(own) != kl__cluster_of(other) || own->number == other->number) {
         return kl_fail(err, KL_E_PERMISSION_DENIED,
-            "nodes %u and %u have data of two clusters, which were %s apart: move the data of one of them away",
-            c->self.node, peer->node, kl__cluster_of(own) == kl__cluster_of(other) ? "recovered" : "founded");
+            "nodes %u and %u have data from two clusters that were %s separately: move the data directory of one of "
+            "them away",
+            c->self.node, peer->node, kl__cluster_of(own) == kl__cluster_of(other) ? "recovered" : "bootstrapped");
     }
     bool is_old = own->number < other->number;
     kl_fail(err, KL_E_PERMISSION_DENIED,
@@ -138,7 +139,7 @@ static enum kl_rc check_all_stopped(const struct recovery *r, struct kl_err *err
     const _Atomic bool stopped = false;
     struct kl__keys keys;
     SSL_CTX *tls = kl__tls_new();
-    enum kl_rc rc = tls ? KL_OK : kl_fail(err, KL_E_INTERNAL, "TLS cannot be set up");
+    enum kl_rc rc = tls ? KL_OK : kl_fail(err, KL_E_INTERNAL, "cannot initialize TLS");
     kl__keys_init(&keys, o->cluster_id, o->secret, o->previous_secret);
     for (const struct kl_cluster_peer *p = o->peers; rc == KL_OK && p < o->peers + o->n_peers; p++) {
         char host[KL__ADDRESS_MAX + 1], port[8];
@@ -148,8 +149,8 @@ static enum kl_rc check_all_stopped(const struct recovery *r, struct kl_err *err
                               : KL_E_INVALID_INPUT;
         kl__channel_end(&ch);
         if (said == KL_OK || said == KL_E_PERMISSION_DENIED) {
-            rc = kl_fail(
-                err, KL_E_EXEC, "node %u is running, at %s: stop all servers before a recovery", p->node, p->rpc_addr);
+            rc = kl_fail(err, KL_E_EXEC, "node %u is still running at %s: stop all nodes before a recovery", p->node,
+                p->rpc_addr);
         }
     }
     kl__keys_deinit(&keys);
@@ -186,9 +187,10 @@ static enum kl_rc read_log(struct recovery *r, struct kl_recovered *ret, struct 
         kl__entry_unref(e);
     }
     if (ret->last.index < r->last_index) {
-        return kl_fail(err, KL_E_CORRUPT, "entry %" PRIu64 " of the log cannot be read", r->last_index);
+        return kl_fail(err, KL_E_CORRUPT, "log entry %" PRIu64 " cannot be read", r->last_index);
     }
-    return ret->last.index > 1 ? KL_OK : kl_fail(err, KL_E_EXEC, "this server has not got any data of its cluster yet");
+    return ret->last.index > 1 ? KL_OK
+                               : kl_fail(err, KL_E_EXEC, "this node has not received any data from its cluster yet");
 }
 
 /* Encodes a membership with this node as the only voter. Tombstones of removed members are preserved. */
@@ -222,7 +224,8 @@ static enum kl_rc begin_incarnation(struct recovery *r, uint64_t index, struct k
         ok = kl__raft_log_vote(r->log, at.term, r->identity.id);
     }
     kl__entry_unref(e);
-    return ok ? KL_OK : kl_fail(err, KL_E_IO, "the log cannot be written; run this again: %s", r->log_error.msg);
+    return ok ? KL_OK
+              : kl_fail(err, KL_E_IO, "cannot write the Raft log; run the recovery again: %s", r->log_error.msg);
 }
 
 enum kl_rc kl_cluster_recover(const struct kl_cluster_options *o, struct kl_recovered *ret, struct kl_err *err) {
@@ -233,11 +236,11 @@ enum kl_rc kl_cluster_recover(const struct kl_cluster_options *o, struct kl_reco
     }
     KL_TRY(kl__identity_check_retired(o->folder, err));
     if (!r.identity.incarnation.number) {
-        return kl_fail(err, KL_E_EXEC, "this server has never been in a cluster: there is nothing to recover");
+        return kl_fail(err, KL_E_EXEC, "this node has never been in a cluster, so there is nothing to recover");
     }
     if (kl_cluster_is_filled(o->folder)) {
-        return kl_fail(
-            err, KL_E_EXEC, "this server has just got a checkpoint: start and stop it once, so that it takes it");
+        return kl_fail(err, KL_E_EXEC,
+            "this node has received a snapshot that is not installed yet: start and stop it once to install it");
     }
     KL_TRY(check_all_stopped(&r, err));
     enum kl_rc rc = read_log(&r, ret, err);

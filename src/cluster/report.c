@@ -70,7 +70,7 @@ static void note_settings(struct kl_cluster *c, size_t peer, uint32_t other) {
     struct kl_buf names = {0};
     if (other != c->other_settings[peer] && other != 0) {
         kl_cluster_other_settings(c, &(struct kl_cluster_member){.other_settings = other}, &names);
-        kl_log_warn("cluster", "node %u has other settings than this one, and they have to be the same: %.*s",
+        kl_log_warn("cluster", "these settings must be the same on all nodes, but differ on node %u: %.*s",
             c->peers[peer].node, KL_FMT(kl_buf_view(&names)));
     }
     c->other_settings[peer] = other;
@@ -185,7 +185,7 @@ void kl_cluster_keep_running(const struct kl_cluster_state *s, const struct kl_c
         return;
     }
     if (s->leader == 0) {
-        kl_buf_puts(why, "the cluster has no leader: wait until it has one");
+        kl_buf_puts(why, "the cluster has no leader: wait until one is elected");
         return;
     }
     for (size_t i = 0; i < s->n_members; i++) {
@@ -199,17 +199,18 @@ void kl_cluster_keep_running(const struct kl_cluster_state *s, const struct kl_c
     if (others <= voters / 2 && missing != NULL) {
         const char *problem = "is still catching up";
         if (!kl_cluster_is_heard(missing)) {
-            problem = "does not answer";
+            problem = "is not responding";
         } else if (missing->report.room > KL_ROOM_AMPLE) {
             problem = "has a full disk";
         }
-        kl_buf_printf(why, "server %u %s: without this one too, nobody can write", missing->node, problem);
+        kl_buf_printf(why, "node %u %s: stopping this node too would leave no quorum", missing->node, problem);
     } else if (others <= voters / 2) {
-        kl_buf_puts(why, "without it nobody can write: three servers can go on without one");
+        kl_buf_puts(
+            why, "stopping this node would leave no quorum: a cluster needs three voters to tolerate the loss of one");
     } else if (lacking != NULL && lacking->report.files_missing < 0) {
-        kl_buf_printf(why, "server %u has just started, and does not know yet which files it lacks", lacking->node);
+        kl_buf_printf(why, "node %u has just started and has not yet checked for missing files", lacking->node);
     } else if (lacking != NULL) {
-        kl_buf_printf(why, "server %u still lacks %lld files, which may be here alone", lacking->node,
+        kl_buf_printf(why, "node %u is still missing %lld files that may exist only on this node", lacking->node,
             (long long)lacking->report.files_missing);
     }
 }

@@ -33,9 +33,9 @@ static enum kl_room room_of_majority(const struct kl_cluster_state *s) {
 }
 
 static void note_own_room(struct kl_cluster *c, enum kl_room room) {
-    static const char *const texts[] = {[KL_ROOM_AMPLE] = "there is room on the disk again",
-        [KL_ROOM_LOW] = "the disk is nearly full: this server lets others lead",
-        [KL_ROOM_NONE] = "the disk is full: this server takes no changes until there is room again"};
+    static const char *const texts[] = {[KL_ROOM_AMPLE] = "disk space is available again",
+        [KL_ROOM_LOW] = "the disk is nearly full: this node avoids leadership",
+        [KL_ROOM_NONE] = "the disk is full: this node accepts no changes until space is available"};
     if (room != c->room) {
         kl_log_warn("cluster", "%s", texts[room]);
         c->room = room;
@@ -55,9 +55,10 @@ void kl__node_look_at_room(struct kl_cluster *c) {
     note_own_room(c, own);
     enum kl_room majority = room_of_majority(&c->state), before = atomic_exchange(&c->majority_room, majority);
     if (majority != KL_ROOM_AMPLE && before == KL_ROOM_AMPLE) {
-        kl_log_error("cluster", "no majority has room on its disk: writes are refused until there is room again");
+        kl_log_error(
+            "cluster", "too few nodes have free disk space for a quorum: writes are rejected until space is available");
     } else if (majority == KL_ROOM_AMPLE && before != KL_ROOM_AMPLE) {
-        kl_log_warn("cluster", "a majority has room on its disk again: writes go on");
+        kl_log_warn("cluster", "a quorum has free disk space again: writes are accepted");
     }
     c->vote_waits = c->vote_waits && log == KL_ROOM_NONE;
     c->falls_behind = c->room == KL_ROOM_NONE && majority != KL_ROOM_NONE;
@@ -82,9 +83,10 @@ enum kl_rc kl_cluster_check_room(struct kl_cluster *c, enum kl_room needed, stru
             kl_buf_printf(&nodes, "%s%u", nodes.len ? ", " : "", s.members[i].node);
         }
     }
-    kl_fail(err, KL_E_DISK_FULL, "the disk is full at these nodes, and a majority has to store each write: %.*s",
+    kl_fail(err, KL_E_DISK_FULL, "a quorum must store each write, but the disk is full on these nodes: %.*s",
         KL_FMT(kl_buf_view(&nodes)));
-    kl_err_hint(err, "Nothing was written. Try again when there is room on their disks; DROP TABLE makes some.");
+    kl_err_hint(
+        err, "Nothing was written. Free disk space on these nodes, for example with DROP TABLE, and try again.");
     kl_buf_deinit(&nodes);
     return KL_E_DISK_FULL;
 }

@@ -30,8 +30,8 @@ enum kl_rc kl_cluster_scrub(struct kl_cluster *c, uint64_t index, const struct k
     while (kl__raft_log_scrubbed(c->log) < index || has_checkpoint(c)) {
         enum kl_rc rc = kl_until_over(until);
         if (rc != KL_OK) {
-            return kl_fail(err, rc, "the %s in %s cannot go yet",
-                has_checkpoint(c) ? "checkpoints" : "old files of the log", c->folder);
+            return kl_fail(err, rc, "the %s in \"%s\" cannot be removed yet",
+                has_checkpoint(c) ? "checkpoints" : "old log segments", c->folder);
         }
         usleep(POLL_MS * 1000);
     }

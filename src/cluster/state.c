@@ -48,8 +48,8 @@ enum kl_rc kl__node_not_leader(struct kl_cluster *c, struct kl_err *err) {
     kl_cluster_state(c, &s);
     const struct kl_cluster_member *leader = kl_cluster_leader(&s);
     return leader && leader != s.members
-               ? kl_fail(err, KL_E_NOT_LEADER, "This node does not lead the cluster. Leader: %s", leader->api_addr)
-               : kl_fail(err, KL_E_NOT_LEADER, "The cluster has no leader at the moment");
+               ? kl_fail(err, KL_E_NOT_LEADER, "this node is not the leader; the leader is at %s", leader->api_addr)
+               : kl_fail(err, KL_E_NOT_LEADER, "the cluster currently has no leader");
 }
 
 bool kl_cluster_may_read(const struct kl_cluster *c) { return kl__now_ms() < atomic_load(&c->lease_ms); }

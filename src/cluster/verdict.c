@@ -31,7 +31,7 @@ void kl__node_end_lead(struct kl_cluster *c) {
 void kl__node_drop_out(struct kl_cluster *c, const struct kl_err *err) {
     if (!c->out) {
         c->out = true;
-        kl_log_error("cluster", "this member takes no part any more: %s", err->msg);
+        kl_log_error("cluster", "this node has stopped participating in the cluster: %s", err->msg);
         kl__node_end_lead(c);
         c->ops->failed(c->ctx, err);
     }

@@ -24,7 +24,7 @@ static enum kl_rc open_file(const char *file, int *ret_fd, uint64_t *ret_bytes, 
     int fd = open(file, O_RDONLY | O_CLOEXEC);
     if (fd < 0 || fstat(fd, &st) != 0) {
         enum kl_rc rc = errno == ENOENT ? KL_E_NOT_FOUND : KL_E_IO;
-        kl_fail(err, rc, "cannot open %s: %s", file, strerror(errno));
+        kl_fail(err, rc, "cannot open \"%s\": %s", file, strerror(errno));
         if (fd >= 0) {
             close(fd);
         }
@@ -40,7 +40,7 @@ static enum kl_rc read_at(int fd, uint64_t from, size_t bytes, char *out, struct
     while (bytes > 0) {
         ssize_t n = pread(fd, out, bytes, (off_t)from);
         if (n == 0) {
-            return kl_fail(err, KL_E_CORRUPT, "the file ends early");
+            return kl_fail(err, KL_E_CORRUPT, "unexpected end of file");
         }
         if (n < 0 && errno != EINTR) {
             return kl_fail(err, KL_E_IO, "cannot read the file: %s", strerror(errno));
@@ -131,7 +131,7 @@ enum kl_rc kl_cold__seal(const char *file, struct kl_arena *arena, struct kl_seg
     KL_TRY(open_file(file, &fd, &s->bytes, err));
     enum kl_rc rc = KL_OK;
     if (kl_fault("cold.sync") ? (errno = EIO, true) : fsync(fd) != 0) {
-        rc = kl_fail(err, KL_E_IO, "cannot sync %s: %s", file, strerror(errno));
+        rc = kl_fail(err, KL_E_IO, "cannot sync \"%s\": %s", file, strerror(errno));
     } else {
         rc = describe(fd, arena, s, err);
     }
@@ -150,7 +150,7 @@ static enum kl_rc check_size(uint64_t have, uint64_t want, struct kl_err *err) {
 }
 
 static enum kl_rc check_sum(uint64_t have, uint64_t want, struct kl_err *err) {
-    return have == want ? KL_OK : kl_fail(err, KL_E_CORRUPT, "the file is damaged: its checksum differs");
+    return have == want ? KL_OK : kl_fail(err, KL_E_CORRUPT, "the file is corrupt: checksum mismatch");
 }
 
 enum kl_rc kl_cold__read_group(

@@ -72,7 +72,7 @@ enum kl_rc kl_cold__read_footer(struct kl_slice footer, uint64_t data_end, struc
         return kl_fail(err, KL_E_TOO_LARGE, "the segment has too many row groups");
     }
     if (!read_entries(&r, data_end, ends, parts, n)) {
-        return kl_fail(err, KL_E_CORRUPT, "the footer of the file is damaged");
+        return kl_fail(err, KL_E_CORRUPT, "the footer of the file is corrupt");
     }
     parts[n].bytes = head_bytes;
     parts[n].footer_bytes = (uint64_t)(r.end - r.ptr);

@@ -67,11 +67,12 @@ struct reading {
 };
 
 static enum kl_rc other_columns(const struct reading *r, struct kl_err *err) {
-    return kl_fail(err, KL_E_CORRUPT, "the file has other columns than version %u of the table", r->version->version);
+    return kl_fail(
+        err, KL_E_CORRUPT, "the columns of the file do not match version %u of the table", r->version->version);
 }
 
 static enum kl_rc damaged_entry(struct kl_err *err) {
-    return kl_fail(err, KL_E_CORRUPT, "the row group's entry in the footer is damaged");
+    return kl_fail(err, KL_E_CORRUPT, "the row group's entry in the footer is corrupt");
 }
 
 static enum kl_rc read_column(struct reading *r, const struct chunk *c, size_t i, struct kl_err *err) {
@@ -83,7 +84,7 @@ static enum kl_rc read_column(struct reading *r, const struct chunk *c, size_t i
     struct kl_cold__column column = {.type = col.type, .n_rows = r->n_rows, .vals = r->vals + i * r->n_rows};
     bool ok = c->codec == ZSTD_CODEC && c->at >= r->group.at && from <= room && c->bytes <= room - from &&
               kl_cold__read_column(&column, kl_slice(r->group.pages.ptr + from, c->bytes), &r->arena);
-    return ok ? KL_OK : kl_fail(err, KL_E_CORRUPT, "column \"%.*s\" cannot be read", KL_FMT(col.name));
+    return ok ? KL_OK : kl_fail(err, KL_E_CORRUPT, "cannot read column \"%.*s\"", KL_FMT(col.name));
 }
 
 /* Parses the row group's footer entry and decodes all columns into r->vals, which the caller frees. */
@@ -141,7 +142,7 @@ static enum kl_rc make_rows(const struct reading *r, struct kl_block *b, struct 
             vals[c] = r->vals[c * r->n_rows + i];
         }
         if (!read_head(r, vals, &head) || (i > 0 && b->places[i - 1].seq >= head.seq)) {
-            return kl_fail(err, KL_E_CORRUPT, "row %lld is damaged", (long long)vals[KL_COLD__SEQ].i);
+            return kl_fail(err, KL_E_CORRUPT, "row %lld is corrupt", (long long)vals[KL_COLD__SEQ].i);
         }
         KL_TRY(kl_row_encode(&r->version->layout, &head, vals + KL_COLD__FIRST, &b->rows, err));
         b->places[b->n_rows++] = (struct kl_cold__place){head.seq, b->rows.len};

@@ -40,7 +40,7 @@ static enum kl_rc next(struct kl_source *base, struct kl_val *row, struct kl_err
         return kl_fail(err, KL_E_CORRUPT, "row %lld comes after row %lld", (long long)seq, (long long)n->last_seq);
     }
     if (!shorten_lineage(row)) {
-        return kl_fail(err, KL_E_CORRUPT, "the history of row %lld is damaged", (long long)seq);
+        return kl_fail(err, KL_E_CORRUPT, "the lineage of row %lld is corrupt", (long long)seq);
     }
     for (size_t i = 0; i < n->w->table->n_cols; i++) {
         kl_cold__stats_add(&n->stats[i], &row[KL_COLD__FIRST + i]);
@@ -76,7 +76,7 @@ struct count {
 
 static enum kl_rc count_begin(struct kl_sink *base, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     if (n != 1 || cols[0].type.id != KL_T_BIGINT) {
-        return kl_fail(err, KL_E_INTERNAL, "writing does not say how much was written");
+        return kl_fail(err, KL_E_INTERNAL, "COPY did not return a row count");
     }
     return KL_OK;
 }
@@ -182,7 +182,7 @@ static enum kl_rc write_segment(
 enum kl_rc kl_cold_write(struct kl_cold *c, const struct kl_cold_write *w, struct kl_arena *arena,
     struct kl_segment *ret, struct kl_err *err) {
     if (kl_path_exists(w->file)) {
-        return kl_fail(err, KL_E_EXISTS, "%s exists already", w->file);
+        return kl_fail(err, KL_E_EXISTS, "file \"%s\" already exists", w->file);
     }
     struct notes notes = {.base = {.next = next, .close = leave_open}, .w = w};
     notes.stats = kl_xcalloc(w->table->n_cols + 1, sizeof(*notes.stats));

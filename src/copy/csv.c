@@ -95,7 +95,7 @@ static const char *split_quoted(struct kl_copy_reader *r, struct kl_slice record
         if (next == NULL) {
             to = to != NULL ? to : kl_arena_alloc(&r->arena, record.len + 1);
             if (to == NULL) {
-                return "it is longer than 16 MiB";
+                return "row is longer than 16 MiB";
             }
             char *start = to;
             next = take_mixed(r, at, end, &to, &quoted);
@@ -128,11 +128,11 @@ static enum kl_rc take_record(struct kl_copy_reader *r, struct kl_copy_row *ret,
         }
     }
     if (!closed) {
-        ret->fault = "a quote is not closed";
+        ret->fault = "unterminated quoted field";
     } else if (r->whole) {
         return KL_OK;
     } else if (!kl_utf8_valid(ret->raw)) {
-        ret->fault = "it is not valid UTF-8";
+        ret->fault = "row is not valid UTF-8";
     } else {
         ret->fault = quotes ? split_quoted(r, ret->raw) : split_plain(r, ret->raw);
     }
@@ -165,12 +165,11 @@ enum kl_rc kl_copy_csv_header(struct kl_copy_reader *r, struct kl_err *err) {
     KL_TRY(kl_copy_csv_delimiter(r, err));
     enum kl_rc rc = take_record(r, &row, err);
     if (rc == KL_E_END) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "%s has no line with the names of columns", r->in->name);
+        return kl_fail(err, KL_E_INVALID_INPUT, "%s has no header line", r->in->name);
     }
     KL_TRY(rc);
     if (row.fault != NULL) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "%s: the line with the names of columns cannot be read: %s",
-            r->in->name, row.fault);
+        return kl_fail(err, KL_E_INVALID_INPUT, "%s: cannot read the header line: %s", r->in->name, row.fault);
     }
     for (size_t i = 0; i < r->n_cells; i++) {
         kl_copy_add_column(r->names, kl_slice_trim(r->cells[i].text), KL_TYPE(NULL), false);

@@ -62,7 +62,7 @@ enum kl_rc kl_copy_encoding(struct kl_slice name, const char **ret, struct kl_er
         }
     }
     kl_fail(err, KL_E_INVALID_INPUT, "\"%.*s\" is not a valid encoding name", (int)KL_MIN(name.len, 60), name.ptr);
-    kl_err_hint(err, "WIN1252 is what Excel writes in Western Europe and America, UTF8 what everybody else does");
+    kl_err_hint(err, "Excel writes WIN1252 in Western Europe and America. Most other programs write UTF8.");
     return KL_E_INVALID_INPUT;
 }
 
@@ -72,7 +72,8 @@ enum kl_rc kl_copy_decode_from(struct kl_copy_input *in, const char *encoding, s
     }
     iconv_t from = iconv_open("UTF-8", encoding);
     if (from == (iconv_t)-1) { /* NOLINT: this is how iconv_open reports failure */
-        return kl_fail(err, KL_E_UNSUPPORTED, "this system cannot read %s: it lacks glibc's modules (gconv)", encoding);
+        return kl_fail(err, KL_E_UNSUPPORTED,
+            "encoding \"%s\" is not available: the glibc gconv modules are not installed", encoding);
     }
     in->decoder = kl_xcalloc(1, sizeof(*in->decoder));
     in->decoder->from = from;

@@ -77,7 +77,7 @@ static enum kl_rc take_bytes(struct kl_slice value, struct kl_arena *arena, stru
     kl_val_to_text(&bytes, &text);
     *ret = text.failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(&text));
     kl_buf_deinit(&text);
-    return ret->ptr != NULL ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "it is longer than 16 MiB");
+    return ret->ptr != NULL ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "value is longer than 16 MiB");
 }
 
 /* Converts an integer in a temporal column to the type's text form, because the server writes these types as numbers
@@ -169,14 +169,14 @@ static const char *take_members(struct kl_copy_reader *r, struct kl_slice object
     struct kl_err err;
     size_t at = 0;
     if (!kl_json_valid(object) || !kl_json_walk(&w, object, true)) {
-        return "it is no JSON object";
+        return "row is not a JSON object";
     }
     if (r->whole) {
         return NULL;
     }
     while (kl_json_next(&w, &key, &value)) {
         if (kl_json_unquote(key, &r->arena, &name, &err) != KL_OK) {
-            return "a name is too long";
+            return "JSON key is too long";
         }
         at = find_name(r, name, at);
         if (at == SIZE_MAX) {

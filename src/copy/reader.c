@@ -104,7 +104,7 @@ enum kl_rc kl_copy__find_line_end(struct kl_copy_reader *r, struct kl_err *err) 
 
 const char *kl_copy__add_cell(struct kl_copy_reader *r, struct kl_copy_cell cell) {
     if (r->n_cells == KL_COPY_CELLS_MAX) {
-        snprintf(r->reason, sizeof(r->reason), "it has more than %d values", KL_COPY_CELLS_MAX);
+        snprintf(r->reason, sizeof(r->reason), "row has more than %d values", KL_COPY_CELLS_MAX);
         return r->reason;
     }
     KL_GROW(r->cells, r->cap_cells, r->n_cells + 1);
@@ -116,7 +116,7 @@ const char *kl_copy__check_count(struct kl_copy_reader *r) {
     if (r->n_cells == r->names->n) {
         return NULL;
     }
-    snprintf(r->reason, sizeof(r->reason), "it has %zu value%s for %zu columns", r->n_cells, r->n_cells == 1 ? "" : "s",
-        r->names->n);
+    snprintf(r->reason, sizeof(r->reason), "row has %zu value%s for %zu columns", r->n_cells,
+        r->n_cells == 1 ? "" : "s", r->names->n);
     return r->reason;
 }

@@ -65,7 +65,7 @@ static const char *split(struct kl_copy_reader *r, struct kl_slice record) {
         if (kl_slice_eq_str(cell.text, r->null_text)) {
             cell.kind = KL_COPY_NULL;
         } else if (!unescape(&cell.text, &r->arena)) {
-            return "it is longer than 16 MiB";
+            return "row is longer than 16 MiB";
         }
         fault = kl_copy__add_cell(r, cell);
         more = end < record.len;
@@ -109,7 +109,9 @@ enum kl_rc kl_copy__text_next(struct kl_copy_reader *r, struct kl_copy_row *ret,
     kl_copy_pass(in, end + (in->at + end < in->len));
     kl_arena_reset(&r->arena);
     r->n_cells = 0;
-    ret->fault = r->whole ? NULL : kl_utf8_valid(raw) ? split(r, raw) : "it is not valid UTF-8";
+    if (!r->whole) {
+        ret->fault = kl_utf8_valid(raw) ? split(r, raw) : "row is not valid UTF-8";
+    }
     ret->cells = r->cells;
     return KL_OK;
 }

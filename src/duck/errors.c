@@ -17,10 +17,10 @@ static const struct kind kinds[] = {
     {"Out of Memory Error: ", KL_E_TOO_LARGE, KL_DUCK__TOO_LARGE},
     {"INTERRUPT Error: ", KL_E_CANCELLED, "canceling statement due to user request"},
     {"Not implemented Error: ", KL_E_UNSUPPORTED, NULL},
-    {"Permission Error: ", KL_E_UNSUPPORTED, "the statement uses something that is not allowed here"},
+    {"Permission Error: ", KL_E_UNSUPPORTED, "the statement uses a feature that is not permitted"},
     {"IO Error: ", KL_E_EXEC, "the query failed while spilling to disk"},
     {"INTERNAL Error: Failed to bind column reference", KL_E_UNSUPPORTED,
-        "a subquery that looks at the rows outside it is not supported in this form"},
+        "this form of correlated subquery is not supported"},
     {"FATAL Error: ", KL_E_INTERNAL, "the analytical engine failed"},
     {"INTERNAL Error: ", KL_E_INTERNAL, "the analytical engine failed"},
     {"Binder Error: ", KL_E_EXEC, NULL},
@@ -52,10 +52,10 @@ static const struct {
     {"in HUGEINT", "numeric field overflow", KL_E_TYPE},
     {"More than one row returned by a subquery", "more than one row returned by a subquery used as an expression",
         KL_E_EXEC},
-    {"Cannot perform non-inner join on subquery", "ON of an outer join takes a subquery about its optional side only",
-        KL_E_UNSUPPORTED},
-    {"Non-inner join on correlated columns", "ON of an outer join in a subquery cannot look at the rows outside it",
-        KL_E_UNSUPPORTED},
+    {"Cannot perform non-inner join on subquery",
+        "a subquery in the ON clause of an outer join can refer only to the nullable side", KL_E_UNSUPPORTED},
+    {"Non-inner join on correlated columns",
+        "the ON clause of an outer join in a subquery cannot refer to the outer query", KL_E_UNSUPPORTED},
     {"Cannot copy BoundSubqueryExpression", "mode() of a subquery is not supported", KL_E_UNSUPPORTED},
     {"Maximum recursion level", "the statement is nested too deeply", KL_E_UNSUPPORTED},
     {"Max expression depth", "the statement is nested too deeply", KL_E_UNSUPPORTED},
@@ -170,7 +170,7 @@ enum kl_rc kl_duck__error(const struct kl_duck *d, const char *text, struct kl_e
         return kl_fail(err, KL_E_TOO_LARGE, "%s", KL_DUCK__TOO_LARGE);
     }
     if (line.len == 0) {
-        return kl_fail(err, KL_E_INTERNAL, "the analytical engine failed without a reason");
+        return kl_fail(err, KL_E_INTERNAL, "the analytical engine failed without an error message");
     }
     return say(KL_E_EXEC, line, err);
 }

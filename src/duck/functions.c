@@ -26,7 +26,7 @@ static const struct kl_duck_query *running(duckdb_function_info info) {
     const struct kl_duck *d = kl_dk.scalar_function_get_extra_info(info);
     const struct kl_duck_query *q = d->query;
     if (!q) {
-        fail(info, KL_E_INTERNAL, "a session function ran outside its query");
+        fail(info, KL_E_INTERNAL, "a session function was called outside a query");
     }
     return q;
 }
@@ -301,7 +301,7 @@ static void distance(
             return;
         }
         if (has_null_element(&a, ea) || has_null_element(&b, eb)) {
-            fail(info, KL_E_TYPE, "an embedding cannot hold NULL");
+            fail(info, KL_E_TYPE, "an embedding cannot contain NULL");
             return;
         }
         cells[i] = (float)kl_distance_in_scan(m, a.floats + ea.offset, b.floats + eb.offset, ea.length);

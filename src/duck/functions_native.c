@@ -43,8 +43,10 @@ static enum kl_rc write_result(struct kl_duck_writer *w, size_t row, const struc
             (duckdb_interval){.months = v->iv.months, .days = v->iv.days, .micros = v->iv.us};
         return KL_OK;
     }
-    return kl_duck__write(w, row, v) == KL_OK ? KL_OK
-                                              : kl_fail(err, KL_E_INTERNAL, "a function gave a value of another type");
+    if (kl_duck__write(w, row, v) != KL_OK) {
+        return kl_fail(err, KL_E_INTERNAL, "a function returned a value of the wrong type");
+    }
+    return KL_OK;
 }
 
 static enum kl_rc run_row(const struct kl_duck_native_slot *s, const struct argument *args, size_t n, size_t row,

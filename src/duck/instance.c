@@ -12,7 +12,7 @@
 
 static enum kl_rc set_option(duckdb_config config, const char *name, const char *value, struct kl_err *err) {
     if (kl_dk.set_config(config, name, value) != DuckDBSuccess) {
-        return kl_fail(err, KL_E_INTERNAL, "the analytical engine refuses the setting %s", name);
+        return kl_fail(err, KL_E_INTERNAL, "the analytical engine rejected setting \"%s\"", name);
     }
     return KL_OK;
 }
@@ -91,7 +91,7 @@ static enum kl_rc allow_folders(struct kl_duck *d, struct kl_err *err) {
         separator = "','";
     }
     kl_buf_append(&sql, "']", 3);
-    enum kl_rc rc = sql.failed ? kl_fail(err, KL_E_TOO_LARGE, "too many folders") : run_setup(d, sql.data, err);
+    enum kl_rc rc = sql.failed ? kl_fail(err, KL_E_TOO_LARGE, "too many directories") : run_setup(d, sql.data, err);
     kl_buf_deinit(&sql);
     if (rc == KL_OK) {
         rc = run_setup(d, o->copies ? "PRAGMA disable_optimizer" : "SET parquet_metadata_cache = true", err);

@@ -167,7 +167,7 @@ static inline enum kl_rc kl_duck__check(struct kl_duck *d, struct kl_err *err) {
 }
 /* Returns the maximum size of the values in one vector. DuckDB does not count them against its own memory limit. */
 static inline size_t kl_duck__vector_bytes(const struct kl_duck *d) { return d->options.memory_bytes / 4; }
-#define KL_DUCK__MEMORY_LOW "the server has too little memory left for this query; try again later"
+#define KL_DUCK__MEMORY_LOW "the server is too low on memory to run this query; try again later"
 #define KL_DUCK__TOO_LARGE "the query needs more memory than its limit allows"
 
 /* ---- prepared.c ---- */

@@ -21,7 +21,7 @@ static void *open_library(struct kl_err *err) {
     if (!handle) {
         const char *why = dlerror();
         kl_fail(err, KL_E_INTERNAL, "cannot load the analytical engine: %s", why ? why : "no reason given");
-        kl_err_hint(err, "run scripts/setup.sh, or set KALAMDB_DUCKDB_LIBRARY to the path of libduckdb.so");
+        kl_err_hint(err, "Run scripts/setup.sh, or set KALAMDB_DUCKDB_LIBRARY to the path of libduckdb.so.");
     }
     return handle;
 }
@@ -38,7 +38,7 @@ static enum kl_rc load_once(struct kl_err *err) {
     if (!table.fn) {                                                                                                   \
         dlclose(handle);                                                                                               \
         kl_fail(err, KL_E_INTERNAL, "the analytical engine has no function duckdb_" #fn);                              \
-        kl_err_hint(err, "this libduckdb.so is not the pinned version: run scripts/setup.sh");                         \
+        kl_err_hint(err, "This libduckdb.so is not the pinned version. Run scripts/setup.sh.");                        \
         return KL_E_INTERNAL;                                                                                          \
     }
     KL_DK_FUNCTIONS(X)

@@ -105,10 +105,12 @@ enum kl_rc kl_duck__memory_init(void *library, struct kl_err *err) {
     for (unsigned i = 0; ok && i < n; i++) {
         ok = set_hooks(i);
     }
-    return ok ? KL_OK
-              : kl_fail(err, KL_E_INTERNAL,
-                    "the memory of the analytical engine cannot be bounded: its jemalloc is \"%s\", not " VERSION "x",
-                    version);
+    if (!ok) {
+        return kl_fail(err, KL_E_INTERNAL,
+            "cannot limit the memory of the analytical engine: its jemalloc version is \"%s\", not " VERSION "x",
+            version);
+    }
+    return KL_OK;
 }
 
 uint64_t kl_duck_memory_bytes(void) {

@@ -31,14 +31,15 @@ enum kl_rc kl_duck_check_decimals(
     kl_buf_printf(&sql, "SELECT name, CAST(precision AS BIGINT) FROM parquet_schema(%.*s) WHERE precision > 38 LIMIT 1",
         KL_FMT(files));
     const struct kl_duck_query q = {.sql = kl_buf_view(&sql), .until = until != NULL ? *until : (struct kl_until){0}};
-    enum kl_rc rc = sql.failed ? kl_fail(err, KL_E_TOO_LARGE, "the names of the files are too long")
+    enum kl_rc rc = sql.failed ? kl_fail(err, KL_E_TOO_LARGE, "the list of file names is too long")
                                : kl_duck_run(d, &q, &f.sink, err);
     kl_buf_deinit(&sql);
     KL_TRY(rc);
     if (f.digits == 0) {
         return KL_OK;
     }
-    kl_fail(err, KL_E_UNSUPPORTED, "column \"%s\" has decimals of %lld digits: there are at most 38", f.name, f.digits);
-    kl_err_hint(err, "Write the file with DECIMAL(38, …), or with that column as text");
+    kl_fail(
+        err, KL_E_UNSUPPORTED, "column \"%s\" has decimals with %lld digits, but the maximum is 38", f.name, f.digits);
+    kl_err_hint(err, "Write the column as DECIMAL with a precision of at most 38, or as text.");
     return KL_E_UNSUPPORTED;
 }

@@ -167,7 +167,7 @@ enum kl_rc kl_duck__prepare(
         return KL_OK;
     }
     if (memchr(q->sql.ptr, 0, q->sql.len)) {
-        return kl_fail(err, KL_E_INVALID_SQL, "a statement cannot hold a NUL byte");
+        return kl_fail(err, KL_E_INVALID_SQL, "a statement cannot contain a NUL byte");
     }
     p = kl_xcalloc(1, sizeof(*p));
     p->id = q->plan_id;

@@ -64,7 +64,7 @@ static enum kl_rc text_from(struct kl_arena *arena, struct kl_buf *buf, struct k
     struct kl_slice copy = buf->failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(buf));
     kl_buf_deinit(buf);
     if (!copy.ptr) {
-        return kl_fail(err, KL_E_TOO_LARGE, "a value of the result is too large");
+        return kl_fail(err, KL_E_TOO_LARGE, "a value in the result is too large");
     }
     *ret = kl_val_text(copy);
     return KL_OK;
@@ -113,7 +113,7 @@ static enum kl_rc read_enum(
     struct kl_slice copy = kl_arena_dup(arena, kl_slice_str(name ? name : ""));
     kl_dk.free(name);
     if (!copy.ptr) {
-        return kl_fail(err, KL_E_TOO_LARGE, "a value of the result is too large");
+        return kl_fail(err, KL_E_TOO_LARGE, "a value in the result is too large");
     }
     *ret = kl_val_text(copy);
     return KL_OK;
@@ -122,7 +122,7 @@ static enum kl_rc read_enum(
 static enum kl_rc read_uuid(duckdb_hugeint h, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     uint8_t *bytes = kl_arena_alloc(arena, 16);
     if (!bytes) {
-        return kl_fail(err, KL_E_TOO_LARGE, "a row of the result is too large");
+        return kl_fail(err, KL_E_TOO_LARGE, "a row in the result is too large");
     }
     uint64_t hi = (uint64_t)h.upper ^ (UINT64_C(1) << 63), lo = h.lower;
     for (int i = 7; i >= 0; i--, hi >>= 8, lo >>= 8) {
@@ -147,7 +147,7 @@ static enum kl_rc read_floats(const struct kl_duck_column *c, size_t row, struct
     const uint64_t *validity = kl_dk.vector_get_validity(child);
     for (size_t i = 0; validity && i < dim; i++) {
         if (!kl_duck__valid(validity, row * dim + i)) {
-            return kl_fail(err, KL_E_TYPE, "an embedding cannot hold NULL");
+            return kl_fail(err, KL_E_TYPE, "an embedding cannot contain NULL");
         }
     }
     const float *floats = kl_dk.vector_get_data(child);
@@ -259,7 +259,7 @@ enum kl_rc kl_duck__read(
     case DUCKDB_TYPE_MAP:
         return read_nested(c, row, arena, ret, err);
     default:
-        return kl_fail(err, KL_E_UNSUPPORTED, "a column of the result has a type without a text form");
+        return kl_fail(err, KL_E_UNSUPPORTED, "a result column has a type that cannot be converted to text");
     }
 #undef AT
 }

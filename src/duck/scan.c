@@ -139,7 +139,7 @@ static enum kl_rc fill_chunk(struct kl_duck_scan_state *s, size_t max, size_t *r
         bytes = 0;
         for (size_t c = 0; c < s->n_cols; c++) {
             if (kl_duck__write(&s->writers[c], row, &s->row[c]) != KL_OK) {
-                return kl_fail(err, KL_E_CORRUPT, "a row holds a value of another type than its column");
+                return kl_fail(err, KL_E_CORRUPT, "a value does not match the type of its column");
             }
             bytes += s->writers[c].bytes;
         }
@@ -165,7 +165,7 @@ static enum kl_rc copy_batch(struct kl_duck_scan_state *s, size_t *ret_n, struct
         const struct kl_column_vector *v;
         KL_TRY(b->vector(b, c, &v, err));
         if (kl_duck__write_vector(&s->writers[c], v, b) != KL_OK) {
-            return kl_fail(err, KL_E_CORRUPT, "a row holds a value of another type than its column");
+            return kl_fail(err, KL_E_CORRUPT, "a value does not match the type of its column");
         }
     }
     *ret_n = b->n;

@@ -131,7 +131,7 @@ enum kl_rc kl_duck__write(struct kl_duck_writer *w, size_t row, const struct kl_
 _Static_assert(sizeof(union kl_bytes_cell) == sizeof(duckdb_string_t) &&
                    offsetof(union kl_bytes_cell, ptr) == offsetof(duckdb_string_t, value.pointer.ptr) &&
                    KL_CELL_INLINE == sizeof(((duckdb_string_t *)0)->value.inlined.inlined),
-    "cells of bytes are handed over as they are");
+    "kl_bytes_cell must have the layout of duckdb_string_t");
 
 #define COPY_CELLS(type, from)                                                                                         \
     for (size_t i = 0; i < n; i++) {                                                                                   \

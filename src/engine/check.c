@@ -76,12 +76,12 @@ static void check_key(struct check *c, int64_t seq, struct kl_err *err) {
     }
     kl_key_pk(&k, c->scope, c->table->id, kl_buf_view(&c->tmp));
     if (kl_store_get(c->engine.o.store, NULL, KL_CF_PK, kl_key_view(&k), &partition, err) != KL_OK) {
-        report_problem(c, "row %lld is not found by its primary key", (long long)seq);
+        report_problem(c, "row %lld has no primary key entry", (long long)seq);
         return;
     }
     int64_t at = 0;
     if (!kl__place_decode(partition.value, &at) || at != seq) {
-        report_problem(c, "the primary key of row %lld leads to row %lld", (long long)seq, (long long)at);
+        report_problem(c, "the primary key entry of row %lld points to row %lld", (long long)seq, (long long)at);
     }
     kl_pinned_release(&partition);
 }
@@ -96,7 +96,8 @@ static void check_entry(struct check *c, const struct kl_index *ix, int64_t seq,
         return;
     }
     if (sole && (entry.value.len != 8 || kl_key_row_seq(entry.value) != seq)) {
-        report_problem(c, "the entry of row %lld in unique index %s leads to another one", (long long)seq, ix->name);
+        report_problem(
+            c, "the entry of row %lld in unique index %s points to a different row", (long long)seq, ix->name);
     }
     kl_pinned_release(&entry);
 }
@@ -170,7 +171,7 @@ static void keep_file(struct check *c, const char *storage_id, const char *path)
 static void check_segment(struct check *c, const struct kl_segment *s, int64_t before, struct kl_err *err) {
     char path[KL__SEGMENT_PATH_BYTES];
     if (s->first_seq <= before) {
-        report_problem(c, "segment %s begins before the one in front of it ends", s->path);
+        report_problem(c, "segment %s overlaps the previous segment", s->path);
     }
     if (s->rows == 0) {
         return;
@@ -181,7 +182,7 @@ static void check_segment(struct check *c, const struct kl_segment *s, int64_t b
         return;
     }
     if (kl__segment_whole(&c->engine, s, NULL, path, err) != KL_OK) {
-        report_problem(c, "segment %s in storage '%s': %s", s->path, s->storage_id, err->msg);
+        report_problem(c, "segment %s in storage \"%s\": %s", s->path, s->storage_id, err->msg);
     } else {
         kl__segment_file_done(&c->engine, path);
     }
@@ -259,9 +260,9 @@ static void check_upload(
         kl__archive_close(&c->engine, o);
     }
     if (rc != KL_OK) {
-        report_problem(c, "file %s in storage '%s': %s", path, storage_id, err->msg);
+        report_problem(c, "file %s in storage \"%s\": %s", path, storage_id, err->msg);
     } else if (size != f->size || checksum != f->checksum) {
-        report_problem(c, "file %s in storage '%s' is not what was written", path, storage_id);
+        report_problem(c, "file %s in storage \"%s\" does not match its recorded size or checksum", path, storage_id);
     }
     kl_err_clear(err);
 }
@@ -280,8 +281,8 @@ static enum kl_rc check_sum(struct check *c, const struct kl_scope *scope, uint6
     uint64_t known = kl_read_le64(&r);
     kl_pinned_release(&value);
     if (known != bytes) {
-        report_problem(
-            c, "the files have %llu bytes, and not %llu", (unsigned long long)bytes, (unsigned long long)known);
+        report_problem(c, "uploaded files total %llu bytes, but the recorded total is %llu", (unsigned long long)bytes,
+            (unsigned long long)known);
     }
     return KL_OK;
 }
@@ -335,7 +336,7 @@ static enum kl_rc check_file(void *ctx, const struct kl_blob_item *item, struct 
     struct kl_cat *cat = kl_catalog_acquire(c->engine.o.catalog);
     const struct kl_storage *local = kl_cat_storage(cat, KL_S("local"));
     if (local == NULL || kl__storage_path_is_own(&c->engine, cat, local, item->path)) {
-        report_problem(c, "the file %s of storage 'local' belongs to nothing", item->path);
+        report_problem(c, "file %s in storage \"local\" is not referenced by anything", item->path);
     }
     kl_cat_release(cat);
     return KL_OK;
@@ -417,7 +418,7 @@ static enum kl_rc check_counter(struct check *c, struct kl_err *err) {
         kl_err_clear(err);
         rc = KL_OK;
     } else if (kl_batch_count(batch) > 0) {
-        report_problem(c, "the counter of table ids is below those in use: starting the server mends it");
+        report_problem(c, "the table id counter is lower than an id in use; starting the server corrects it");
     }
     kl_batch_free(batch);
     return rc;

@@ -92,7 +92,7 @@ static bool answer_at_once(struct kl__run *r, const struct kl__stmt *s) {
         r->rc = kl_fail(
             r->err, KL_E_EXEC, "%s requires an active explicit SQL transaction", transaction_command_name(p->kind));
         kl_err_hint(
-            r->err, "%s", r->x->keep_transaction ? "No transaction is open. BEGIN starts one." : KL__ONE_REQUEST);
+            r->err, "%s", r->x->keep_transaction ? "No transaction is open. Use BEGIN to start one." : KL__ONE_REQUEST);
         return true;
     case KL_PLAN_LOCK:
         r->rc = kl_fail(r->err, KL_E_EXEC, "%s requires an active explicit SQL transaction", "LOCK TABLE");
@@ -424,7 +424,7 @@ static void next_statement(struct kl__run *r) {
  * response, so the caller skips that lookup. */
 static enum kl_rc check_fed(struct kl__run *r) {
     if (r->n != 1 || r->stmts[0].bound.plan->kind != KL_PLAN_COPY) {
-        return kl_fail(r->err, KL_E_INVALID_INPUT, "/v1/api/copy takes one statement: COPY .. FROM STDIN");
+        return kl_fail(r->err, KL_E_INVALID_INPUT, "/v1/api/copy accepts only a single COPY ... FROM STDIN statement");
     }
     return KL_OK;
 }
@@ -501,7 +501,7 @@ static void begin_request(struct kl__run *r) {
         if (!start_in_pool(r, prepare_in_pool)) {
             return;
         }
-        kl_fail(r->err, r->rc, "the server is overloaded, try again");
+        kl_fail(r->err, r->rc, "the server is overloaded; try again");
     }
     begin_statements(r);
 }
@@ -515,12 +515,12 @@ enum kl_rc kl_engine_not_fresh(struct kl_engine *e, bool passed_on, struct kl_er
     }
     kl_cluster_state(e->cluster, &s);
     if (passed_on) {
-        return kl_fail(err, KL_E_NOT_LEADER, "This server does not lead the cluster");
+        return kl_fail(err, KL_E_NOT_LEADER, "this node is not the leader");
     }
     if (s.leader != 0 && s.role != KL_ROLE_LEADER) {
         return kl__fail_not_leader(e, err);
     }
-    return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "The cluster has no leader now: try again");
+    return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "the cluster has no leader; try again");
 }
 
 /* Called when the read barrier completes or fails. Checks the caller again and then begins the request. */
@@ -586,7 +586,7 @@ static bool is_fresh_enough(struct kl_cluster *c, const struct kl_exec *x) {
 void kl_engine_exec(struct kl_engine_loop *l, struct kl_exec *x) {
     struct kl__run *r = kl__run_new(l, x, next_statement);
     if (r == NULL) {
-        x->rc = kl_fail(&x->err, KL_E_TOO_LARGE, "the request is larger than its memory");
+        x->rc = kl_fail(&x->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
         x->done(x);
         return;
     }

@@ -171,7 +171,8 @@ static visit_op *const records[] = {
 static enum kl_rc take_record(struct follow *f, const struct kl_op *op, struct kl_err *err) {
     uint8_t kind = op->key.len > 0 ? (uint8_t)op->key.ptr[0] : 0;
     if (kind >= KL_LEN(records) || records[kind] == NULL) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "the log has a record of kind %u, made by a newer KalamDB", kind);
+        return kl_fail(err, KL_E_UNSUPPORTED,
+            "the log contains a record of unknown kind %u, which was written by a newer version of KalamDB", kind);
     }
     return records[kind](f, op, err);
 }
@@ -204,7 +205,7 @@ static enum kl_rc read_flush(struct follow *f, const struct kl_op *op, struct kl
     }
     enum kl_rc rc = kl_segment_decode(op->value, last, &f->writer->scratch, &s);
     if (rc != KL_OK) {
-        return kl_fail(err, rc, "the record of a segment of table %s is damaged", t->qualified.ptr);
+        return kl_fail(err, rc, "a segment record of table %s is corrupt", t->qualified.ptr);
     }
     struct kl_flushed *x = KL_ARENA_NEW(&f->writer->scratch, struct kl_flushed);
     if (x == NULL) {
@@ -249,7 +250,8 @@ static void note_stream(struct follow *f, const struct kl_op *op) {
 static enum kl_rc take_op(struct follow *f, const struct kl_op *op, struct kl_err *err) {
     bool by_seq = op->kind == KL_OP_PUT && (op->cf == KL_CF_ROW || op->cf == KL_CF_SEG);
     if (by_seq && op->key.len != sizeof(int64_t)) {
-        return kl_fail(err, KL_E_CORRUPT, "the log has a row or segment of table %u without a number", f->entry.id);
+        return kl_fail(err, KL_E_CORRUPT,
+            "the log contains a row or segment of table %u without a valid sequence number", f->entry.id);
     }
     KL_TRY(kl_entry_apply(&f->entry, op, f->batch, err));
     kl__repair_note(&f->files, &f->entry, op);
@@ -338,7 +340,7 @@ static enum kl_rc tell_row(struct follow *f, const struct kl_op *op, struct kl_e
     c.table = kl_cat_table_by_id(f->cat, e->id);
     c.seq = kl_key_row_seq(op->key);
     if (kl_row_head(op->value, c.seq, &head) != KL_OK) {
-        return kl_fail(err, KL_E_CORRUPT, "the log has a row of table %u that cannot be read", e->id);
+        return kl_fail(err, KL_E_CORRUPT, "the log contains a corrupt row of table %u", e->id);
     }
     if (c.table == NULL) { /* the table is still being restored, so no query can refer to it yet */
         return KL_OK;
@@ -368,8 +370,8 @@ static enum kl_rc read_entry(struct follow *f, struct kl_slice bytes, visit_op *
     KL_TRY(kl_entry_open(bytes, &f->entry, err));
     while ((rc = kl_entry_section(&f->entry, err)) == KL_OK) {
         if (f->entry.shard >= f->engine->n_shards) {
-            return kl_fail(err, KL_E_CORRUPT, "the log has a commit of shard %u, and there are %u", f->entry.shard,
-                f->engine->n_shards);
+            return kl_fail(err, KL_E_CORRUPT, "the log contains a commit for shard %u, but there are only %u shards",
+                f->entry.shard, f->engine->n_shards);
         }
         f->last_seq = KL_MAX(f->last_seq, f->entry.last_seq);
         while ((rc = kl_entry_op(&f->entry, &op, err)) == KL_OK) {

@@ -48,9 +48,9 @@ static void look_at_disk(struct kl_engine *e) {
     kl__spend_reserve(e);
     bool full = e->cluster == NULL && !kl_store_is_writable(e->o.store) && !kl_store_failed(e->o.store);
     if (full && !e->disk_is_full) {
-        kl_log_error("engine", "the disk is full: writes are refused until there is room again");
+        kl_log_error("engine", "the disk is full; writes are rejected until space is freed");
     } else if (!full && e->disk_is_full) {
-        kl_log_warn("engine", "there is room on the disk again: writes go on");
+        kl_log_warn("engine", "disk space is available again; writes are accepted");
     }
     e->disk_is_full = full;
 }

@@ -141,7 +141,8 @@ static void run_lead(struct kl_task *t) {
     struct kl_err err;
     kl_err_clear(&err);
     if (kl__take_lead(x->engine, &err) != KL_OK && !x->engine->follows) {
-        kl_log_error(TARGET, "what the last leader left unfinished waits for the next one: %s", err.msg);
+        kl_log_error(TARGET,
+            "could not resume the previous leader's unfinished work, which is left for the next leader: %s", err.msg);
     }
     free(x);
 }
@@ -159,7 +160,7 @@ static void begin_to_lead(struct kl_engine *e) {
     e->lead_waits = rc != KL_OK && rc != KL_E_COMMIT_UNKNOWN;
     if (rc != KL_OK) {
         if (!is_retry) {
-            kl_log_warn(TARGET, "the cluster's first entry was not written, and is tried again: %s", err.msg);
+            kl_log_warn(TARGET, "could not write the cluster's first log entry, will retry: %s", err.msg);
         }
         return;
     }
@@ -201,7 +202,7 @@ static void begin_to_follow(struct kl_engine *e) {
     kl_topics_wake_all(e->topics); /* waiting consumers retry at the new leader */
     kl__open_end_all(e);
     if (kl__jobs_start(e->jobs, false, &err) != KL_OK) {
-        kl_log_error(TARGET, "system.jobs may be old: %s", err.msg);
+        kl_log_error(TARGET, "could not reload jobs, so system.jobs may be stale: %s", err.msg);
     }
 }
 
@@ -216,7 +217,7 @@ static void run_role(struct kl_task *t) {
             kl__relay_finish(e);
         }
         e->leads = x->leads;
-        kl_log_info(TARGET, "this server %s", x->leads ? "leads" : "follows");
+        kl_log_info(TARGET, "this server is now %s", x->leads ? "the leader" : "a follower");
         kl__relay_lead(e, x->leads ? x->term : 0);
         if (x->leads) {
             begin_to_lead(e);
@@ -289,8 +290,9 @@ static void note_applied(struct kl_shard_call *call) {
     struct noting *n = KL_CONTAINER_OF(call, struct noting, call);
     struct kl_engine *e = n->engine;
     const struct kl_commit nothing = {KL_SHARD_META, e->shards[KL_SHARD_META].batch, e->last_seq};
-    n->rc = e->broken || e->applied.index == 0 ? kl_fail(n->err, KL_E_AGAIN, "its store has applied nothing yet")
-                                               : kl_commit_log_apply(e->log, &e->applied, &nothing, 1, n->err);
+    n->rc = e->broken || e->applied.index == 0
+                ? kl_fail(n->err, KL_E_AGAIN, "the store has not applied any log entry yet")
+                : kl_commit_log_apply(e->log, &e->applied, &nothing, 1, n->err);
     kl_batch_clear(nothing.batch);
     kl__wait_done(&n->wait);
 }

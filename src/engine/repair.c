@@ -152,7 +152,7 @@ static enum kl_rc fetch_named(
         }
         KL_TRY(kl__replica_need(e, &n.file, NULL, err));
         if (kl__replica_is_missing(e, &n.file)) {
-            return kl_fail(err, KL_E_IO, "the folder of storage '%s' cannot be used", n.file.storage_id);
+            return kl_fail(err, KL_E_IO, "the directory of storage \"%s\" is not usable", n.file.storage_id);
         }
     }
     if (cf == KL_CF_SEG) {
@@ -177,7 +177,7 @@ static void settle_record(struct kl__repair *r, struct kl_slice key, enum kl_rc 
     pthread_mutex_unlock(&r->lock);
     if (warns && !r->engine->stopping) {
         r->warned_ns = kl__deadline_in(SURVEY_MS);
-        kl_log_warn(TARGET, "this server lacks files, and keeps trying: %s", err->msg);
+        kl_log_warn(TARGET, "could not fetch missing files, will retry: %s", err->msg);
     }
 }
 
@@ -282,7 +282,7 @@ static enum kl_rc survey_segments(struct survey *s, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); kl_iter_valid(it) && !e->stopping; kl_iter_next(it)) {
         if (!survey_record(s, KL_CF_SEG, it) && !kl_slice_eq(kl_iter_value(it), KL__NO_SEGMENT)) {
-            rc = kl_fail(err, KL_E_CORRUPT, "the record of a segment is damaged");
+            rc = kl_fail(err, KL_E_CORRUPT, "a segment record is corrupt");
         }
     }
     return kl_iter_end(it, rc, err);
@@ -307,7 +307,7 @@ static enum kl_rc survey_files(
                 break;
             }
             /* the error prevents its file from being deleted as an orphan */
-            rc = kl_fail(err, KL_E_CORRUPT, "the record of a file is damaged");
+            rc = kl_fail(err, KL_E_CORRUPT, "a file record is corrupt");
         }
     }
     return rc;
@@ -324,7 +324,7 @@ static enum kl_rc survey_uploads(struct survey *s, struct kl_err *err) {
         struct kl_slice rest;
         uint32_t id;
         if (kl_key_parse(kl_iter_key(it), &scope, &id, &rest) != KL_OK) {
-            rc = kl_fail(err, KL_E_CORRUPT, "a key is damaged");
+            rc = kl_fail(err, KL_E_CORRUPT, "a key in the store is corrupt");
             break;
         }
         kl_file_key(&files, &scope, id, -1);
@@ -346,7 +346,7 @@ static void remove_strays(struct survey *s, struct kl_blob *local) {
         struct stat st;
         bool ours = stat(file, &st) == 0 && st.st_mtim.tv_sec * KL_US_PER_SEC + st.st_mtim.tv_nsec / 1000 > s->since_us;
         if (ours && kl_blob_delete(local, en->value, NULL, &err) == KL_OK) {
-            kl_log_info(TARGET, "a file of storage 'local' that belonged to nothing was removed");
+            kl_log_info(TARGET, "deleted an unreferenced file from storage \"local\"");
         }
     }
 }
@@ -396,7 +396,7 @@ static void run_survey(struct kl__repair *r) {
     kl_map_deinit(&s.strays);
     r->survey_ns = kl__deadline_in(s.snap != NULL ? SURVEY_MS : LOOK_MS);
     if (s.snap != NULL && rc != KL_OK) {
-        kl_log_warn(TARGET, "this server may lack files that it does not know of: %s", err.msg);
+        kl_log_warn(TARGET, "the scan for missing files failed, so some may remain undetected: %s", err.msg);
     }
     pthread_mutex_lock(&r->lock);
     e->files_missing = s.snap != NULL ? (int64_t)r->wanted.count : e->files_missing;

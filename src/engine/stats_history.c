@@ -117,7 +117,7 @@ enum kl_rc kl__dba_tables(struct kl_engine *e, struct kl_err *err) {
     rc = x->rc;
     if (rc != KL_OK) {
         *err = x->err;
-        kl_err_prefix(err, "cannot make the tables of namespace dba");
+        kl_err_prefix(err, "could not create the tables of namespace \"dba\"");
     }
     kl_arena_deinit(&x->arena);
     free(x);
@@ -255,7 +255,7 @@ void kl__dba_sample(struct kl_engine *e) {
         rc = rc == KL_OK ? prune_samples(e, t, now_us, &arena, &err) : rc;
     }
     if (rc != KL_OK) {
-        kl_log_warn(TARGET, "no sample in dba.stats this time: %s", err.msg[0] != '\0' ? err.msg : kl_rc_name(rc));
+        kl_log_warn(TARGET, "could not update dba.stats: %s", err.msg[0] != '\0' ? err.msg : kl_rc_name(rc));
     }
     kl_arena_deinit(&arena);
     kl_cat_release(cat);

@@ -58,8 +58,8 @@ struct kl_file {
 
 /* The error hint for a statement that needs an uploaded file but has none. */
 #define KL_FILE_HINT                                                                                                   \
-    "Send the file with the statement: FILE(\"name\") stands for the part file:name of a multipart request. In "       \
-    "TypeScript that is queryWithFiles()."
+    "Send the file with the statement: FILE(\"name\") refers to the part file:name of a multipart request. In "        \
+    "TypeScript, use queryWithFiles()."
 
 /* ---- references (reference.c) ---- */
 /* Appends the JSON reference that a row stores for the file. */

@@ -36,7 +36,7 @@ enum kl_rc kl_file_decode(struct kl_slice record, int64_t id, struct kl_file *re
         r.failed = r.failed || f.uploader.len == 0 || f.uploader.len > KL_USER_ID_MAX;
     }
     if (r.failed || r.ptr != r.end || version != 1) {
-        return kl_fail(err, KL_E_CORRUPT, "the record of file %lld is damaged", (long long)id);
+        return kl_fail(err, KL_E_CORRUPT, "the record of file %lld is corrupt", (long long)id);
     }
     memcpy(f.sha256, sha.ptr, sizeof(f.sha256));
     *ret = f;

@@ -52,8 +52,8 @@ static char *clean_name(struct kl_slice given) {
 /* ---- writing ---- */
 
 static enum kl_rc fail_write(const struct kl_staged *s, int error, struct kl_err *err) {
-    return kl_fail(err, error == ENOSPC || error == EDQUOT ? KL_E_DISK_FULL : KL_E_IO,
-        "File '%s' cannot be written: %s", s->name, strerror(error));
+    return kl_fail(err, error == ENOSPC || error == EDQUOT ? KL_E_DISK_FULL : KL_E_IO, "cannot write file \"%s\": %s",
+        s->name, strerror(error));
 }
 
 enum kl_rc kl_staged_new(const struct kl_file_rules *rules, struct kl_slice name, struct kl_slice type,

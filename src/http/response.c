@@ -97,7 +97,8 @@ static enum kl_rc parse_status(struct kl_http *h, struct kl_slice line, struct k
         status = status * 10 + (line.ptr[i] - '0');
     }
     if (!ok || status < 100) {
-        return kl_fail(err, KL_E_CORRUPT, "the answer is not HTTP/1.1: is this the port of a KalamDB server?");
+        return kl_fail(
+            err, KL_E_CORRUPT, "the response is not HTTP/1.1; check that this is the port of a KalamDB server");
     }
     h->status = status;
     h->keep_alive = line.ptr[7] == '1';
@@ -111,7 +112,7 @@ static enum kl_rc parse_length(struct kl_http *h, struct kl_slice rest, bool *re
         uint64_t n = 0;
         bool digits = value.len > 0 && value.ptr[0] >= '0' && value.ptr[0] <= '9';
         if (!digits || !kl_parse_u64(value, &n) || (*ret_has && n != h->left)) {
-            return kl_fail(err, KL_E_CORRUPT, "the answer has a Content-Length that is not one number");
+            return kl_fail(err, KL_E_CORRUPT, "the response has an invalid or conflicting Content-Length");
         }
         h->left = n;
         *ret_has = true;
@@ -137,17 +138,17 @@ static enum kl_rc parse_head(struct kl_http *h, struct kl_err *err) {
     }
     value = kl_http_header(h, "content-encoding");
     if (value.len > 0 && !kl_slice_ieq_str(value, "identity")) {
-        return kl_fail(err, KL_E_CORRUPT, "the answer has an encoding that was not asked for: %.*s", KL_FMT(value));
+        return kl_fail(err, KL_E_CORRUPT, "the response has an unexpected Content-Encoding: %.*s", KL_FMT(value));
     }
     value = kl_http_header(h, "transfer-encoding");
     if (value.ptr != NULL) {
         if (!kl_slice_ieq_str(value, "chunked") || has_length) {
-            return kl_fail(err, KL_E_CORRUPT, "the answer's Transfer-Encoding is not understood: %.*s", KL_FMT(value));
+            return kl_fail(err, KL_E_CORRUPT, "the response has an unsupported Transfer-Encoding: %.*s", KL_FMT(value));
         }
         h->state = KL_HTTP_CHUNK_SIZE;
     } else if (has_length) {
         if (h->left > h->body.limit) {
-            return kl_fail(err, KL_E_TOO_LARGE, "the answer has %llu bytes, more than the limit of %zu",
+            return kl_fail(err, KL_E_TOO_LARGE, "the response of %llu bytes exceeds the limit of %zu bytes",
                 (unsigned long long)h->left, h->body.limit);
         }
         h->state = h->left > 0 ? KL_HTTP_BODY : KL_HTTP_DONE;
@@ -164,7 +165,7 @@ static enum kl_rc feed_head(struct kl_http *h, struct kl_slice in, size_t *ret_u
     for (size_t i = 0; i < in.len; i++) {
         kl_buf_putc(&h->head, in.ptr[i]);
         if (h->head.failed) {
-            return kl_fail(err, KL_E_TOO_LARGE, "the answer's header is larger than %d bytes", KL_HTTP_MAX_HEAD);
+            return kl_fail(err, KL_E_TOO_LARGE, "the response headers exceed the limit of %d bytes", KL_HTTP_MAX_HEAD);
         }
         const char *end = h->head.data + h->head.len;
         bool empty_line = in.ptr[i] == '\n' && ((h->head.len >= 2 && end[-2] == '\n') ||
@@ -182,7 +183,7 @@ static enum kl_rc feed_data(struct kl_http *h, struct kl_slice in, size_t *ret_u
     size_t n = h->state == KL_HTTP_BODY_TO_END ? in.len : (size_t)KL_MIN((uint64_t)in.len, h->left);
     kl_buf_append(&h->body, in.ptr, n);
     if (h->body.failed) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the answer is larger than the limit of %zu bytes", h->body.limit);
+        return kl_fail(err, KL_E_TOO_LARGE, "the response exceeds the limit of %zu bytes", h->body.limit);
     }
     *ret_used = n;
     if (h->state != KL_HTTP_BODY_TO_END) {
@@ -204,10 +205,10 @@ static enum kl_rc parse_chunk_size(struct kl_http *h, struct kl_err *err) {
     }
     bool ends = i == line.len || line.ptr[i] == ';' || line.ptr[i] == ' ' || line.ptr[i] == '\t';
     if (i == 0 || !ends) {
-        return kl_fail(err, KL_E_CORRUPT, "the answer has a chunk without a size");
+        return kl_fail(err, KL_E_CORRUPT, "the response has an invalid chunk size");
     }
     if (size > h->body.limit - h->body.len) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the answer is larger than the limit of %zu bytes", h->body.limit);
+        return kl_fail(err, KL_E_TOO_LARGE, "the response exceeds the limit of %zu bytes", h->body.limit);
     }
     h->left = size;
     h->state = size == 0 ? KL_HTTP_TRAILER : KL_HTTP_CHUNK_DATA;
@@ -221,7 +222,9 @@ static enum kl_rc chunk_line(struct kl_http *h, struct kl_err *err) {
     }
     if (h->state == KL_HTTP_CHUNK_END) {
         h->state = KL_HTTP_CHUNK_SIZE;
-        return h->line.len == 0 ? KL_OK : kl_fail(err, KL_E_CORRUPT, "the answer has a chunk longer than its size");
+        return h->line.len == 0
+                   ? KL_OK
+                   : kl_fail(err, KL_E_CORRUPT, "the response has a chunk that is longer than its declared size");
     }
     if (h->line.len == 0) {
         h->state = KL_HTTP_DONE;
@@ -238,7 +241,7 @@ static enum kl_rc feed_line(struct kl_http *h, struct kl_slice in, size_t *ret_u
     }
     kl_buf_append(&h->line, in.ptr, n);
     if (h->line.failed || h->trailer > KL_HTTP_MAX_TRAILER) {
-        return kl_fail(err, KL_E_CORRUPT, "the answer has a chunk header or trailer that does not end");
+        return kl_fail(err, KL_E_CORRUPT, "the response has a chunk header or trailer that is too long");
     }
     *ret_used = lf ? n + 1 : n;
     if (lf == NULL) {
@@ -284,7 +287,7 @@ enum kl_rc kl_http_end(struct kl_http *h, struct kl_err *err) {
         return KL_OK;
     }
     if (h->state == KL_HTTP_HEAD && h->head.len == 0) {
-        return kl_fail(err, KL_E_IO, "the server closed the connection without an answer");
+        return kl_fail(err, KL_E_IO, "the server closed the connection without a response");
     }
-    return kl_fail(err, KL_E_IO, "the server closed the connection in the middle of its answer");
+    return kl_fail(err, KL_E_IO, "the server closed the connection in the middle of its response");
 }

@@ -31,10 +31,10 @@ static enum kl_rc fill(struct kl_slice host, int port, struct kl_url *ret, struc
         port = ret->tls ? 443 : KL_URL_DEFAULT_PORT;
     }
     if (!host_ok(host) || host.len >= sizeof(ret->host)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "not a host name: \"%.*s\"", KL_FMT(host));
+        return kl_fail(err, KL_E_INVALID_INPUT, "invalid host name: \"%.*s\"", KL_FMT(host));
     }
     if (port < 1 || port > 65535) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "a port is a number from 1 to 65535");
+        return kl_fail(err, KL_E_INVALID_INPUT, "port must be a number from 1 to 65535");
     }
     ret->port = (uint16_t)port;
     memcpy(ret->host, host.ptr, host.len);
@@ -60,7 +60,7 @@ static enum kl_rc split_authority(struct kl_slice text, struct kl_slice *ret_hos
     if (text.len > 0 && text.ptr[0] == '[') {
         const char *close = memchr(text.ptr, ']', text.len);
         if (close == NULL) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "\"[\" without \"]\" in the address");
+            return kl_fail(err, KL_E_INVALID_INPUT, "missing \"]\" in server address");
         }
         *ret_host = kl_slice(text.ptr + 1, (size_t)(close - text.ptr) - 1);
         rest = kl_slice_from(text, (size_t)(close - text.ptr) + 1);
@@ -74,7 +74,7 @@ static enum kl_rc split_authority(struct kl_slice text, struct kl_slice *ret_hos
     if (rest.len > 0) {
         int64_t port = 0;
         if (rest.ptr[0] != ':' || !kl_parse_i64(kl_slice_from(rest, 1), &port) || port < 1 || port > 65535) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "a port is a number from 1 to 65535");
+            return kl_fail(err, KL_E_INVALID_INPUT, "port must be a number from 1 to 65535");
         }
         *ret_port = (int)port;
     }
@@ -98,7 +98,7 @@ enum kl_rc kl_url_parse(struct kl_slice text, struct kl_url *ret, struct kl_err 
     }
     for (size_t i = 0; i < rest.len; i++) {
         if (memchr("/?#@", rest.ptr[i], 4) != NULL) {
-            kl_fail(err, KL_E_INVALID_INPUT, "not an address of a server: \"%.*s\"", KL_FMT(text));
+            kl_fail(err, KL_E_INVALID_INPUT, "invalid server address: \"%.*s\"", KL_FMT(text));
             kl_err_hint(err, "Write http://host:port or https://host:port.");
             return KL_E_INVALID_INPUT;
         }
@@ -106,7 +106,7 @@ enum kl_rc kl_url_parse(struct kl_slice text, struct kl_url *ret, struct kl_err 
     struct kl_slice host;
     int port;
     if (rest.len == 0) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "the address of the server is empty");
+        return kl_fail(err, KL_E_INVALID_INPUT, "server address is empty");
     }
     KL_TRY(split_authority(rest, &host, &port, err));
     if (!has_scheme) {
@@ -123,7 +123,7 @@ enum kl_rc kl_url_parse_list(struct kl_slice text, struct kl_url ret[KL_URLS_MAX
         const char *comma = text.len > 0 ? memchr(text.ptr, ',', text.len) : NULL;
         size_t len = comma ? (size_t)(comma - text.ptr) : text.len;
         if (n == KL_URLS_MAX) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "more than %d addresses of servers", KL_URLS_MAX);
+            return kl_fail(err, KL_E_INVALID_INPUT, "too many server addresses: the limit is %d", KL_URLS_MAX);
         }
         KL_TRY(kl_url_parse(kl_slice(text.ptr, len), &ret[n], err));
         more = comma != NULL;

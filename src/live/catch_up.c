@@ -155,13 +155,14 @@ static bool rebind_query(struct kl_live__sub *s) {
     kl_err_clear(&err);
     enum kl_rc rc = bind_again(s, &q, &err);
     if (is_dropped(c->hub->live, table, q)) {
-        snprintf(dropped, sizeof(dropped), "Table %.*s was dropped", KL_FMT(table->qualified));
+        snprintf(dropped, sizeof(dropped), "table \"%.*s\" was dropped", KL_FMT(table->qualified));
         kl_live__sub_end(s, "NOT_FOUND", kl_slice_str(dropped));
     } else if (rc != KL_OK) {
         kl_err_prefix(&err, "the table was altered");
         kl_live__sub_end(s, rc == KL_E_PERMISSION_DENIED ? "UNAUTHORIZED" : "SCHEMA_CHANGED", kl_slice_str(err.msg));
     } else if (kl_live__query_is_rerun(q) != kl_live__query_is_rerun(old)) {
-        kl_live__sub_end(s, "SCHEMA_CHANGED", KL_S("a view became a table, or a table a view: subscribe again"));
+        kl_live__sub_end(
+            s, "SCHEMA_CHANGED", KL_S("a view was replaced by a table, or a table by a view; subscribe again"));
     } else {
         if (s->flags & KL_LIVE__SUB_STARTED && !kl_live__query_is_rerun(q) && !is_same_result(old->plan, q->plan)) {
             s->flags |= KL_LIVE__SUB_NEW_COLUMNS;
@@ -208,7 +209,7 @@ void kl_live__follow_claims(struct kl_live_client *c, struct kl_slice as, struct
         if (!(s->flags & KL_LIVE__SUB_MEMBER)) {
             /* the writer thread is about to add it to a group with the old claims */
             kl_live__sub_end(s, "SUBSCRIPTION_FAILED",
-                KL_S("Subscription registration failed: the user's claims changed meanwhile, try again"));
+                KL_S("Subscription registration failed: the user's claims changed concurrently; try again"));
             continue;
         }
         if (s->flags & KL_LIVE__SUB_STARTED && !kl_live__query_is_rerun(s->group->query)) {
@@ -379,7 +380,7 @@ static void take_sync_point(struct kl_live__sub *s, struct kl_live__sync_point *
     kl_live__hub_free_slot(p->hub, p->sub);
     if (!altered && ++s->tries > TRIES_MAX) {
         kl_live__sub_end(s, "SUBSCRIPTION_FAILED",
-            KL_S("Subscription registration failed: the schema of the table keeps changing, try again"));
+            KL_S("Subscription registration failed: the table's schema keeps changing; try again"));
     } else if (altered || rebind_query(s)) {
         kl_live__sub_continue(s);
     }

@@ -97,7 +97,7 @@ enum kl_rc kl_live__query_bind(struct kl_live__hub *h, const struct kl_session *
     enum kl_rc rc = kl_sql_bind_live(&ctx, sql, params, &arena, &bound, err);
     kl_cat_release(cat);
     if (rc == KL_OK && bound.n_vals > UINT16_MAX) {
-        rc = kl_fail(err, KL_E_INVALID_SQL, "Subscription query has more than %d values", UINT16_MAX);
+        rc = kl_fail(err, KL_E_INVALID_SQL, "subscription query has more than %d values", UINT16_MAX);
     }
     if (rc == KL_OK) {
         *ret = make_query(&bound, session);
@@ -254,7 +254,7 @@ static enum kl_rc test_slots(const struct kl_expr *condition, const int16_t *col
     const struct kl_live__row *row, struct kl_eval *ev, bool *ret, struct kl_err *err) {
     struct kl_val few[16], *slots = n <= KL_LEN(few) ? few : KL_ARENA_ARRAY(ev->arena, struct kl_val, n);
     if (slots == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the row is too large for a live filter");
+        return kl_fail(err, KL_E_TOO_LARGE, "row is too large for the filter of a live query");
     }
     for (size_t i = 0; i < n; i++) {
         int c = cols[i];

@@ -28,7 +28,7 @@ struct kl_live__result {
 };
 
 static enum kl_rc no_memory(struct kl_err *err) {
-    return kl_fail(err, KL_E_NOMEM, "no memory for the rows of a live query");
+    return kl_fail(err, KL_E_NOMEM, "out of memory for the result of a live query");
 }
 
 static void free_last(struct kl_live__result *r) {
@@ -155,8 +155,8 @@ static enum kl_rc take_row(struct kl_sink *s, const struct kl_val *vals, struct 
         kl_buf_append(&r->seqs, &vals[r->n_cols].i, sizeof(int64_t));
     }
     if (r->text.failed || r->rows.failed || r->seqs.failed || r->text.len + r->rows.len > r->max_bytes) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the rows of a live query may take %zu bytes: add a condition or a LIMIT",
-            r->max_bytes);
+        return kl_fail(err, KL_E_TOO_LARGE,
+            "live query result exceeds the limit of %zu bytes; add a condition or a LIMIT", r->max_bytes);
     }
     return KL_OK;
 }

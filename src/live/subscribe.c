@@ -67,18 +67,18 @@ static bool check_request(struct kl_live_client *c, const struct kl_live_subscri
     const char *code = "INVALID_SUBSCRIPTION_ID";
     uint32_t most = c->hub->live->o.max_per_connection;
     if (kl_slice_trim(req->id).len == 0) {
-        return refuse_request(c, KL_S("invalid_subscription"), code, "Subscription id must not be blank");
+        return refuse_request(c, KL_S("invalid_subscription"), code, "subscription id must not be blank");
     }
     if (req->id.len > KL_LIVE__SUB_ID_MAX) {
-        return refuse_request(c, KL_S("invalid_subscription"), code, "Subscription id is longer than 256 bytes");
+        return refuse_request(c, KL_S("invalid_subscription"), code, "subscription id is longer than 256 bytes");
     }
     if (query_bytes(req) > KL_LIVE__QUERY_MAX) {
         return refuse_request(
-            c, req->id, "INVALID_SQL", "Subscription query is longer than 65536 bytes, with its parameters");
+            c, req->id, "INVALID_SQL", "subscription query and its parameters are longer than 65536 bytes");
     }
     kl_live_unsubscribe(c, req->id);
     if (most > 0 && c->subs.n >= most) {
-        return refuse_request(c, req->id, "SUBSCRIPTION_LIMIT_EXCEEDED", "Too many subscriptions on this connection");
+        return refuse_request(c, req->id, "SUBSCRIPTION_LIMIT_EXCEEDED", "too many subscriptions on this connection");
     }
     return true;
 }
@@ -99,11 +99,11 @@ static bool check_options(struct kl_live__sub *s, const struct kl_live__query *q
     }
     if (last_rows && kl_live__query_is_rerun(q) && !q->plan->has_row_seq) {
         return refuse_request(s->client, kl_live__sub_id(s), "UNSUPPORTED",
-            "last_rows is for rows of one table, without LIMIT; use ORDER BY .. DESC LIMIT n in this query");
+            "last_rows requires a query on one table without LIMIT; use ORDER BY ... DESC LIMIT n instead");
     }
     if (!kl_live__sub_count(s)) {
         return refuse_request(
-            s->client, kl_live__sub_id(s), "SUBSCRIPTION_LIMIT_EXCEEDED", "Too many subscriptions of this user");
+            s->client, kl_live__sub_id(s), "SUBSCRIPTION_LIMIT_EXCEEDED", "too many subscriptions for this user");
     }
     return true;
 }

@@ -110,7 +110,7 @@ enum kl_rc kl_live__sub_count_bytes(struct kl_live__sub *s, size_t bytes, struct
         return KL_OK;
     }
     return kl_fail(err, KL_E_TOO_LARGE,
-        "the queries and policy subqueries of one user's subscriptions may take %d MB: end some "
+        "the queries and policy subqueries of this user's subscriptions exceed the memory limit of %d MB; end some "
         "subscriptions",
         USER_HELD_MB);
 }

@@ -169,7 +169,7 @@ void kl_live_client_sync(struct kl_live_client *c, int64_t id) {
         waiting++;
     }
     if (waiting == SYNCS_MAX) {
-        kl_live_client_error(c, KL_S("protocol"), "RATE_LIMIT_EXCEEDED", KL_S("Too many syncs wait for their answers"));
+        kl_live_client_error(c, KL_S("protocol"), "RATE_LIMIT_EXCEEDED", KL_S("too many pending sync requests"));
         return;
     }
     struct kl_live__sync *y = *at = kl_xcalloc(1, sizeof(*y) + n * sizeof(y->questions[0]));

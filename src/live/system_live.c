@@ -221,7 +221,7 @@ static bool kill_on(struct kl_live__hub *h, struct kl_slice live_id) {
             struct kl_slice sub = kl_slice_from(rest, b.len);
             found = kl_live__sub_find(c, sub) != NULL;
             if (found) {
-                post_end(h, c->id, sub, "SUBSCRIPTION_FAILED", "The live query was killed by an administrator");
+                post_end(h, c->id, sub, "SUBSCRIPTION_FAILED", "the live query was killed by an administrator");
             }
         }
     }
@@ -236,7 +236,7 @@ enum kl_rc kl_live__live_kill(void *ctx, struct kl_slice id, struct kl_err *err)
     for (struct kl_live__hub *h = l->hubs; h != NULL && !found; h = h->next) {
         found = kill_on(h, id);
     }
-    return found ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "Live query not found: %.*s", KL_FMT(id));
+    return found ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "live query \"%.*s\" not found", KL_FMT(id));
 }
 
 /* ---- changed users ---- */
@@ -247,7 +247,7 @@ void kl_live__user_changed(void *ctx, struct kl_slice user) {
         pthread_mutex_lock(&h->lock);
         for (struct kl_live_client *c = h->clients; c != NULL; c = c->next) {
             if (kl_slice_eq(kl_live__client_user(c), user)) {
-                post_end(h, c->id, KL_SLICE_NONE, "AUTH_REQUIRED", "The user was changed or dropped; log in again");
+                post_end(h, c->id, KL_SLICE_NONE, "AUTH_REQUIRED", "the user was changed or dropped; log in again");
             }
         }
         pthread_mutex_unlock(&h->lock);

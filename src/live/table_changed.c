@@ -43,7 +43,7 @@ void kl_live__table_changed(void *ctx, unsigned writer, uint32_t table_id, struc
             continue; /* the entry is up to date, or is a watcher that was removed with its group */
         }
         if (table == NULL && had->id == plan->table->id) {
-            snprintf(text, sizeof(text), "Table %.*s was dropped", KL_FMT(had->qualified));
+            snprintf(text, sizeof(text), "table \"%.*s\" was dropped", KL_FMT(had->qualified));
             kl_live__batch_error(r, g->subquery > 0 ? g->guarded->group : g, "NOT_FOUND", text);
         } else {
             kl_live__batch_table_altered(r, g->subquery > 0 ? g->guarded->group : g, seq);

@@ -111,7 +111,8 @@ enum kl_rc kl_commit_log_entry(const struct kl_commit *commits, size_t n, struct
             if (w.place_len > 0 && ((uint8_t)w.place[0] << 8 | (uint8_t)w.place[1]) != commits[i].shard) {
                 /* Entries store key prefixes without the shard, so the other nodes would reconstruct a different
                  * key. */
-                return kl_fail(err, KL_E_INTERNAL, "a commit of shard %u has a key of another one", commits[i].shard);
+                return kl_fail(
+                    err, KL_E_INTERNAL, "a commit of shard %u contains a key of another shard", commits[i].shard);
             }
         }
         const struct kl__state state = {commits[i].shard, commits[i].last_seq, 0, now_us};
@@ -129,7 +130,7 @@ static enum kl_rc decode_applied(
     ret->term = kl_read_le64(&r);
     *ret_last_seq = (int64_t)kl_read_le64(&r);
     bool bad = r.failed || version != 1 || *ret_last_seq < 0 || *ret_last_seq > KL_SEQ_MAX;
-    return bad ? kl_fail(err, KL_E_CORRUPT, "the record of what was applied cannot be read") : KL_OK;
+    return bad ? kl_fail(err, KL_E_CORRUPT, "the record of the last applied log entry is corrupt") : KL_OK;
 }
 
 static enum kl_rc read_applied(

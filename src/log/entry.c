@@ -114,7 +114,7 @@ enum kl_rc kl_entry_add(struct kl_entry_writer *w, const struct kl_op *op, struc
         size_t len;
         if (split_key(op, &len, &scope, &id) != KL_OK ||
             (op->kind == KL_OP_RANGE && !end_of_range(kl_slice(key.ptr, len), op->value, &value))) {
-            return kl_fail(err, KL_E_CORRUPT, "a commit has a key that is none");
+            return kl_fail(err, KL_E_CORRUPT, "a commit contains a malformed key");
         }
         put_place(w, kl_slice(key.ptr, len), &scope, id);
         key = kl_slice_from(key, len);
@@ -129,16 +129,14 @@ enum kl_rc kl_entry_add(struct kl_entry_writer *w, const struct kl_op *op, struc
 
 enum kl_rc kl_entry_end(struct kl_entry_writer *w, struct kl_err *err) {
     if (w->section != 0) {
-        return kl_fail(err, KL_E_CORRUPT, "a commit does not say of which shard it is");
+        return kl_fail(err, KL_E_CORRUPT, "a commit does not identify its shard");
     }
     return w->out->failed ? kl_fail(err, KL_E_TOO_LARGE, "a commit is too large for the log") : KL_OK;
 }
 
 /* ---- reading ---- */
 
-static enum kl_rc fail_damaged(struct kl_err *err) {
-    return kl_fail(err, KL_E_CORRUPT, "an entry of the log is damaged");
-}
+static enum kl_rc fail_damaged(struct kl_err *err) { return kl_fail(err, KL_E_CORRUPT, "a log entry is corrupt"); }
 
 enum kl_rc kl_entry_open(struct kl_slice entry, struct kl_entry *ret, struct kl_err *err) {
     kl_reader_init(&ret->sections, entry);
@@ -147,7 +145,8 @@ enum kl_rc kl_entry_open(struct kl_slice entry, struct kl_entry *ret, struct kl_
         return fail_damaged(err);
     }
     if (version != VERSION) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "the log has an entry of version %u, made by a newer KalamDB", version);
+        return kl_fail(
+            err, KL_E_UNSUPPORTED, "the log has an entry of version %u, written by a newer KalamDB", version);
     }
     return KL_OK;
 }

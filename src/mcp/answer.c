@@ -133,7 +133,9 @@ enum kl_rc kl_mcp__begin_table(
         a->in_table = a->is_first = true;
     }
     kl_buf_deinit(&line);
-    return fits ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "%zu columns do not fit into an answer: name those you need", n);
+    return fits ? KL_OK
+                : kl_fail(
+                      err, KL_E_TOO_LARGE, "%zu columns do not fit in a response; select only the columns you need", n);
 }
 
 bool kl_mcp__add_row(struct kl_mcp__answer *a, const struct kl_val *vals) {

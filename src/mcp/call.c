@@ -25,18 +25,18 @@ static bool is_for_door(enum kl_rc rc) {
 static const char *next_step(const struct kl_mcp__call *c) {
     const char *state = kl_err_sqlstate(&c->err, c->rc);
     if (strcmp(state, "42P01") == 0 || strcmp(state, "42703") == 0) {
-        return "The tool schema lists tables and columns.";
+        return "Use the schema tool to list tables and columns.";
     }
     if (c->rc == KL_E_PERMISSION_DENIED) {
-        return "Do without it, or tell the user.";
+        return "Continue without this operation, or inform the user.";
     }
     if (c->rc == KL_E_TIMEOUT) {
-        return "Ask for less, by the indexed columns that schema shows.";
+        return "Request less data, and filter on the indexed columns that the schema tool shows.";
     }
     if (c->rc == KL_E_COMMIT_UNKNOWN) {
-        return "Look with query whether it has happened before you repeat it.";
+        return "Use the query tool to check whether the change was committed before you repeat it.";
     }
-    return kl_rc_retryable(c->rc) ? "Try again in a moment." : "";
+    return kl_rc_retryable(c->rc) ? "Try again shortly." : "";
 }
 
 /* Rewrites a KL_E_SCOPE error to suggest the right tool if the token has the missing scope. The engine cannot do this,
@@ -45,7 +45,7 @@ static void name_right_tool(struct kl_mcp__call *c) {
     unsigned scope = c->err.detail & c->r->session.agent->scopes;
     for (size_t i = 0; i < c->n_tools; i++) {
         if (c->tools[i].scopes & scope) {
-            kl_fail(&c->err, KL_E_SCOPE, "The tool %s does not run this statement: use the tool %s", c->tool->name,
+            kl_fail(&c->err, KL_E_SCOPE, "the %s tool cannot run this statement; use the %s tool", c->tool->name,
                 c->tools[i].name);
             return;
         }
@@ -162,7 +162,7 @@ void kl_mcp__finish(struct kl_mcp__call *c, enum kl_rc rc) {
     if (kl_rc_http_status(rc) == 500) {
         struct kl_slice id = c->r->session.request_id;
         kl_log_error("mcp", "request %.*s: %s: %s", KL_FMT(id), kl_rc_name(rc), c->err.msg);
-        kl_fail(&c->err, rc, "The server could not run this call (request id %.*s)", KL_FMT(id));
+        kl_fail(&c->err, rc, "the server could not run this call (request id %.*s)", KL_FMT(id));
     }
     c->logged.rows_read = rc == KL_OK && !c->is_described ? c->answer.n_rows : 0;
     c->logged.change = c->exec.change;
@@ -231,7 +231,7 @@ static enum kl_rc begin_rows(struct kl_sink *s, const struct kl_sink_col *cols, 
  * success. */
 static enum kl_rc take_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     if (!kl_mcp__add_row(&KL_CONTAINER_OF(s, struct kl_mcp__call, sink)->answer, vals)) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the answer of the tool is full");
+        return kl_fail(err, KL_E_TOO_LARGE, "the tool result exceeds its size limit");
     }
     return KL_OK;
 }

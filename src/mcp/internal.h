@@ -115,7 +115,7 @@ static inline bool kl_mcp__is(struct kl_slice json, const char *text) {
 
 /* Reports that the request's arena is full, and returns KL_E_TOO_LARGE. */
 static inline enum kl_rc kl_mcp__no_memory(struct kl_err *err) {
-    return kl_fail(err, KL_E_TOO_LARGE, "The request is larger than its memory");
+    return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
 }
 
 /* ==== rpc.c: the JSON-RPC envelope ==== */

@@ -26,7 +26,8 @@ enum kl_rc kl_mcp__read_uri(
     name.len -= query.len;
     if (name.len == 0 || uri.len > URI_MAX || (mark != NULL && !kl_slice_starts_with(query, since))) {
         return kl_fail(&c->err, KL_E_NOT_FOUND,
-            "A resource is " KL_MCP__URI_PREFIX "<namespace>.<table or view>, perhaps with ?since=<cursor>");
+            "a resource URI must have the form " KL_MCP__URI_PREFIX
+            "<namespace>.<table or view>, optionally followed by ?since=<cursor>");
     }
     struct kl_buf sql = {0};
     kl_buf_puts(&sql, "SELECT * FROM ");
@@ -43,7 +44,8 @@ void kl_mcp__list_resources(struct kl_mcp__call *c) {
     struct kl_slice cursor = kl_json_text(c->params, "cursor", r->arena);
     uint64_t at = 0;
     if (cursor.len > 0 && !kl_parse_u64(cursor, &at)) {
-        kl_mcp__put_error(c, 200, KL_MCP__INVALID_PARAMS, "cursor is not one that this server gave", KL_SLICE_NONE);
+        kl_mcp__put_error(
+            c, 200, KL_MCP__INVALID_PARAMS, "invalid cursor: it was not issued by this server", KL_SLICE_NONE);
         r->ops->done(r);
         return;
     }
@@ -206,7 +208,8 @@ static enum kl_rc add_resource(struct listener *l, struct kl_slice quoted) {
     struct kl_plan *plan;
     char id[24];
     if (l->n == LISTENED_MAX || kl_json_kind(quoted) != KL_JSON_STRING) {
-        return kl_fail(&c->err, KL_E_INVALID_INPUT, "resourceSubscriptions takes at most %d addresses", LISTENED_MAX);
+        return kl_fail(
+            &c->err, KL_E_INVALID_INPUT, "resourceSubscriptions must contain at most %d URI strings", LISTENED_MAX);
     }
     KL_TRY(kl_json_unquote(quoted, c->r->arena, &uri, &c->err));
     KL_TRY(kl_mcp__read_uri(c, uri, &query.sql, &since));

@@ -135,7 +135,8 @@ void kl_mcp__undo(struct kl_mcp__call *c) {
     struct kl_buf sql = {0};
     int64_t change;
     if (!kl_parse_i64(c->args.change_id, &change) || change <= 0) {
-        kl_mcp__finish(c, kl_fail(&c->err, KL_E_INVALID_INPUT, "change_id must be the digits that write answered"));
+        kl_mcp__finish(c, kl_fail(&c->err, KL_E_INVALID_INPUT,
+                              "change_id must be the string of digits that the write tool returned"));
         return;
     }
     kl_buf_printf(&sql, "UNDO %lld", (long long)change);
@@ -162,9 +163,9 @@ static const struct {
     const char *name, *statement, *usage;
     unsigned required, optional;
 } actions[] = {
-    [SEND] = {"send", "PUBLISH TO ", "value, and perhaps key", VALUE, KEY},
-    [RECEIVE] = {"receive", "CONSUME FROM ", "perhaps group", 0, GROUP},
-    [ACK] = {"ack", "ACK ", "offset, and perhaps partition and group", OFFSET, PARTITION | GROUP},
+    [SEND] = {"send", "PUBLISH TO ", "value, and optionally key", VALUE, KEY},
+    [RECEIVE] = {"receive", "CONSUME FROM ", "only an optional group", 0, GROUP},
+    [ACK] = {"ack", "ACK ", "offset, and optionally partition and group", OFFSET, PARTITION | GROUP},
     [ADD_QUERY] = {"add_query", "ALTER TOPIC ", "name and sql", NAME | SQL, 0},
     [DROP_QUERY] = {"drop_query", "ALTER TOPIC ", "name", NAME, 0},
 };
@@ -180,7 +181,8 @@ static enum kl_rc read_action(struct kl_mcp__call *c, enum action *ret) {
         if (kl_slice_eq_str(args->action, actions[i].name)) {
             *ret = (enum action)i;
             if ((given & ~actions[i].optional) != actions[i].required) {
-                return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s takes %s", actions[i].name, actions[i].usage);
+                return kl_fail(
+                    &c->err, KL_E_INVALID_INPUT, "action \"%s\" expects %s", actions[i].name, actions[i].usage);
             }
             return KL_OK;
         }

@@ -36,7 +36,8 @@ static enum kl_rc find_table(struct kl_mcp__call *c, struct kl_table **ret) {
         if (*ret != NULL) {
             kl_table_ref(*ret);
         } else {
-            rc = kl_fail(&c->err, KL_E_NOT_FOUND, "%.*s has no description: read it with query", KL_FMT(c->args.table));
+            rc = kl_fail(&c->err, KL_E_NOT_FOUND, "cannot describe \"%.*s\"; read it with the query tool",
+                KL_FMT(c->args.table));
         }
     }
     kl_buf_deinit(&sql);
@@ -279,7 +280,8 @@ static enum kl_rc put_match(struct kl_mcp__call *c, const struct kl_table *t, st
     uint16_t cols[KL_INDEX_COLS_MAX];
     size_t n = searched_columns(t, cols);
     if (n == 0) {
-        return kl_fail(&c->err, KL_E_INVALID_INPUT, "%.*s has no text to search in: use query", KL_FMT(t->qualified));
+        return kl_fail(&c->err, KL_E_INVALID_INPUT, "table \"%.*s\" has no searchable text columns; use the query tool",
+            KL_FMT(t->qualified));
     }
     kl_buf_puts(sql, "to_tsvector(");
     kl_text_to_sql(language, sql);
@@ -306,10 +308,11 @@ static enum kl_rc find_embedding(struct kl_mcp__call *c, const struct kl_table *
         }
     }
     if (other == 0) {
-        return kl_fail(&c->err, KL_E_INVALID_INPUT, "%.*s has no embeddings: search by text", KL_FMT(t->qualified));
+        return kl_fail(&c->err, KL_E_INVALID_INPUT, "table \"%.*s\" has no embeddings; search by text instead",
+            KL_FMT(t->qualified));
     }
-    return kl_fail(&c->err, KL_E_INVALID_INPUT, "vector has %lld numbers; the embeddings of %.*s have %lld", dim,
-        KL_FMT(t->qualified), other);
+    return kl_fail(&c->err, KL_E_INVALID_INPUT, "vector has %lld dimensions, but the embeddings of \"%.*s\" have %lld",
+        dim, KL_FMT(t->qualified), other);
 }
 
 /* Returns the distance operator that the column's HNSW index supports, or the cosine operator if it has no index. */
@@ -371,7 +374,7 @@ void kl_mcp__search(struct kl_mcp__call *c) {
     struct kl_buf sql = {0};
     enum kl_rc rc = args->text.len > 0 || args->vector.len > 0
                         ? find_table(c, &t)
-                        : kl_fail(&c->err, KL_E_INVALID_INPUT, "search needs text, vector or both");
+                        : kl_fail(&c->err, KL_E_INVALID_INPUT, "search requires text, vector or both");
     rc = rc == KL_OK ? put_search(c, t, &sql) : rc;
     kl_table_unref(t);
     if (rc != KL_OK) {

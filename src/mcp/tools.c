@@ -55,23 +55,23 @@ static const struct kl_mcp__tool tools[] = {
             {"vector", VECTOR, AT(vector), false, 0, NULL},
             {"limit", WHOLE, AT(limit), false, KL_MCP__ROWS_MAX, "Default 10"})},
     {"write", KL_AGENT_WRITE | KL_AGENT_WRITE_SHARED, KL_MCP_WRITES, kl_mcp__write,
-        "Run INSERT, UPDATE and DELETE statements as one transaction. RETURNING works. Answers a change_id for undo.",
+        "Run INSERT, UPDATE and DELETE statements as one transaction. RETURNING works. Returns a change_id for undo.",
         CHANGES,
         PARAMETERS({"statements", STATEMENTS, 0, true, 0, NULL},
             {"reason", TEXT, AT(reason), true, KL_REASON_MAX, "Why, in one sentence that the user will read"})},
     {"undo", KL_AGENT_WRITE | KL_AGENT_WRITE_SHARED, KL_MCP_WRITES, kl_mcp__undo,
-        "Take back one of your writes. Rows that were changed since are listed and left alone.", CHANGES,
+        "Revert one of your writes. Rows that have changed since are listed and skipped.", CHANGES,
         PARAMETERS({"change_id", TEXT, AT(change_id), true, NAME_MAX_BYTES, NULL})},
     {"watch", KL_AGENT_READ, KL_MCP_WAITS, kl_mcp__watch,
-        "Wait until the result of a SELECT changes. Answers the changed rows and a cursor.", ONLY_READS,
+        "Wait until the result of a SELECT changes. Returns the changed rows and a cursor.", ONLY_READS,
         PARAMETERS({"sql", STATEMENT, AT(statement.sql), true, 0, NULL},
             {"params", PARAMS, AT(statement), false, 0, NULL},
             {"since", TEXT, AT(since), false, NAME_MAX_BYTES,
                 "The last cursor, to miss nothing; 0 for all rows. Default: from now"},
             {"seconds", WHOLE, AT(seconds), false, KL_MCP__WAIT_MAX_S, "Default 25"})},
     {"define", KL_AGENT_DEFINE, KL_MCP_WRITES, kl_mcp__define,
-        "Run one CREATE TABLE, CREATE INDEX, CREATE VIEW or ALTER TABLE ADD COLUMN. A table made WITH (TYPE = 'USER') "
-        "gives each user private rows. Cannot be undone.",
+        "Run one CREATE TABLE, CREATE INDEX, CREATE VIEW or ALTER TABLE ADD COLUMN. A table created WITH (TYPE = "
+        "'USER') gives each user private rows. Cannot be undone.",
         CHANGES, PARAMETERS({"sql", STATEMENT, AT(statement.sql), true, 0, NULL})},
     {"topic", KL_AGENT_TOPIC, KL_MCP_WRITES, kl_mcp__topic,
         "Send a message to a topic, receive the next one, or ack a received one by its partition and offset. "
@@ -80,9 +80,9 @@ static const struct kl_mcp__tool tools[] = {
         PARAMETERS({"action", TEXT, AT(action), true, NAME_MAX_BYTES, "send, receive, ack, add_query or drop_query"},
             {"topic", TEXT, AT(topic), true, NAME_MAX_BYTES, NULL}, {"value", CONTENT, AT(value), false, 0, NULL},
             {"key", CONTENT, AT(key), false, 0, NULL},
-            {"group", TEXT, AT(group), false, NAME_MAX_BYTES, "Receivers that share the work. Default: your name"},
+            {"group", TEXT, AT(group), false, NAME_MAX_BYTES, "Consumer group. Default: your name"},
             {"partition", WHOLE, AT(partition), false, 0, NULL}, {"offset", WHOLE, AT(offset), false, 0, NULL},
-            {"name", TEXT, AT(name), false, NAME_MAX_BYTES, "Of the query"},
+            {"name", TEXT, AT(name), false, NAME_MAX_BYTES, "Query name"},
             {"sql", STATEMENT, AT(statement.sql), false, 0, NULL})},
 };
 
@@ -196,7 +196,7 @@ static enum kl_rc read_text(
         return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must be UTF-8 without \\u0000", p->name);
     }
     if (p->most > 0 && text.len > p->most) {
-        return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s is longer than %zu bytes", p->name, p->most);
+        return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s exceeds the limit of %zu bytes", p->name, p->most);
     }
     if (p->is_required && kl_slice_trim(text).len == 0) {
         return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must not be empty", p->name);
@@ -214,12 +214,13 @@ static enum kl_rc check_statement(struct kl_mcp__call *c, struct kl_slice *sql) 
     size_t n;
     KL_TRY(kl_sql_split(*sql, c->r->arena, &texts, &n, &c->err));
     if (n != 1) {
-        return kl_fail(&c->err, KL_E_INVALID_INPUT, "sql must be one statement, and has %zu", n);
+        return kl_fail(&c->err, KL_E_INVALID_INPUT, "sql must contain exactly one statement, but contains %zu", n);
     }
     kl_sql__scan_init(&scan, texts[0].text);
     kl_sql__scan(&scan, &first);
     if (kl_slice_ieq_str(first.text, "begin") || kl_slice_ieq_str(first.text, "start")) {
-        return kl_fail(&c->err, KL_E_INVALID_INPUT, "Leave out BEGIN and COMMIT: a call is one transaction");
+        return kl_fail(
+            &c->err, KL_E_INVALID_INPUT, "BEGIN and COMMIT are not allowed, because each call is one transaction");
     }
     *sql = texts[0].text;
     return KL_OK;
@@ -273,7 +274,7 @@ static enum kl_rc read_statements(struct kl_mcp__call *c, struct kl_slice json) 
 static enum kl_rc read_whole(
     struct kl_mcp__call *c, const struct kl_mcp__parameter *p, struct kl_slice json, int64_t *ret) {
     if (!parse_whole(json, ret) || *ret < 0) {
-        return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must be a whole number, 0 or more", p->name);
+        return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must be a non-negative integer", p->name);
     }
     if (p->most != 0 && (size_t)*ret > p->most) {
         return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must be at most %zu", p->name, p->most);
@@ -314,7 +315,7 @@ static enum kl_rc hint_parameters(struct kl_mcp__call *c, const struct kl_mcp__p
     for (const struct kl_mcp__parameter *p = parameters; p->name != NULL; p++) {
         kl_buf_printf(&names, "%s%s%s", p > parameters ? ", " : "", p->name, p->is_required ? "" : "?");
     }
-    kl_err_hint(&c->err, "Give {%.*s}.", KL_FMT(kl_buf_view(&names)));
+    kl_err_hint(&c->err, "Expected arguments: {%.*s}.", KL_FMT(kl_buf_view(&names)));
     return KL_E_INVALID_INPUT;
 }
 
@@ -326,7 +327,7 @@ static enum kl_rc read_object(
     struct kl_slice key, value;
     unsigned given = 0;
     if (!kl_json_walk(&walk, json, true)) {
-        kl_fail(&c->err, KL_E_INVALID_INPUT, "An object is expected");
+        kl_fail(&c->err, KL_E_INVALID_INPUT, "expected a JSON object");
         return hint_parameters(c, parameters);
     }
     while (kl_json_next(&walk, &key, &value)) {
@@ -335,7 +336,7 @@ static enum kl_rc read_object(
             p++;
         }
         if (p->name == NULL) {
-            kl_fail(&c->err, KL_E_INVALID_INPUT, "There is no argument %.*s", KL_FMT(kl_utf8_cut(key, 64)));
+            kl_fail(&c->err, KL_E_INVALID_INPUT, "unknown argument %.*s", KL_FMT(kl_utf8_cut(key, 64)));
             return hint_parameters(c, parameters);
         }
         if (p->kind != TEXT && p->kind != CONTENT && p->kind != STATEMENT) {

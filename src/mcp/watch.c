@@ -61,7 +61,8 @@ enum kl_rc kl_mcp__open_client(struct kl_mcp__call *c, void *ctx, void (*ready)(
     static const uint8_t no_login[16];
     struct kl_mcp *m = c->r->mcp;
     if (!count_waiting(m, c->session.user, 1)) {
-        return kl_fail(&c->err, KL_E_RATE_LIMIT, "This user's agents are waiting in %d requests already", WAITING_MAX);
+        return kl_fail(
+            &c->err, KL_E_RATE_LIMIT, "this user's agents have reached the limit of %d waiting requests", WAITING_MAX);
     }
     c->client = kl_live_client_new(m->live, c->r->loop, &c->session, &(struct kl_live_client_ops){ctx, ready});
     kl_live_client_set_session(c->client, no_login, c->session.claims);
@@ -87,7 +88,7 @@ enum kl_rc kl_mcp__check_live(
         bytes += !v->null && kl_type_is_varlen(v->type) ? v->len : sizeof *v;
     }
     if (bytes > QUERY_MAX) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "sql and params of watch have at most %d bytes", QUERY_MAX);
+        return kl_fail(err, KL_E_INVALID_INPUT, "sql and params of watch exceed the limit of %d bytes", QUERY_MAX);
     }
     struct kl_sql_budget budget = {.cpu_ns = KL_SQL_LOOP_ONLY_NS};
     struct kl_sql_ctx ctx = {
@@ -97,7 +98,7 @@ enum kl_rc kl_mcp__check_live(
     enum kl_rc rc = kl_sql_bind_live(&ctx, query->sql, &params, c->r->arena, &bound, err);
     kl_cat_release(ctx.cat);
     if (rc == KL_OK && (bound.live.from >= 0 || bound.live.last_rows >= 0 || bound.live.batch_size >= 0)) {
-        rc = kl_fail(err, KL_E_INVALID_INPUT, "watch takes no OPTIONS: give a cursor as since");
+        rc = kl_fail(err, KL_E_INVALID_INPUT, "watch does not support OPTIONS; pass a cursor in the since argument");
     }
     if (rc == KL_OK) {
         *ret = bound.plan;
@@ -109,10 +110,10 @@ enum kl_rc kl_mcp__check_live(
 
 enum kl_rc kl_mcp__check_waiting(struct kl_mcp__call *c) {
     if (c->exec.cancelled) {
-        return kl_fail(&c->err, KL_E_CANCELLED, "The request was given up");
+        return kl_fail(&c->err, KL_E_CANCELLED, "the request was canceled");
     }
     if (kl_live_client_overrun(c->client)) {
-        return kl_fail(&c->err, KL_E_OVERLOADED, "A message of the live query could not be kept");
+        return kl_fail(&c->err, KL_E_OVERLOADED, "could not buffer a message of the live query");
     }
     return c->r->ops->check_caller(c->r, &c->err);
 }
@@ -240,7 +241,8 @@ static enum kl_rc take_schema(struct watch *w, struct kl_slice schema) {
             continue;
         }
         if (w->n_cols == KL_LEN(w->cols)) {
-            return kl_fail(&w->c->err, KL_E_TOO_LARGE, "The query has too many columns: name those you need");
+            return kl_fail(
+                &w->c->err, KL_E_TOO_LARGE, "the query has too many columns; select only the columns you need");
         }
         if (col.name.ptr == NULL || kl_type_from_json_name(kl_mcp__member(column, "data_type"), &col.type) != KL_OK) {
             return kl_mcp__no_memory(&w->c->err);
@@ -266,7 +268,8 @@ static void take_position(struct watch *w, struct kl_slice message) {
 static enum kl_rc take_acknowledgement(struct watch *w, struct kl_slice message) {
     bool is_first = w->n_cols == 0, resyncs = kl_slice_eq_str(kl_mcp__member(message, "resync"), "true");
     if (w->by_row && !is_first && !resyncs) {
-        return kl_fail(&w->c->err, KL_E_CONFLICT, "The table was altered: read it again with query, then watch");
+        return kl_fail(
+            &w->c->err, KL_E_CONFLICT, "the table was altered; read it again with the query tool, then call watch");
     }
     KL_TRY(take_schema(w, kl_mcp__member(message, "schema")));
     bool is_whole = !w->by_row || resyncs || w->since == 0;
@@ -320,7 +323,7 @@ static enum kl_rc take_message(struct watch *w, struct kl_slice message) {
     struct kl_slice type = kl_mcp__leading_member(message, "type");
     if (w->by_row && message.len > MESSAGE_MAX) {
         return kl_fail(
-            &w->c->err, KL_E_TOO_LARGE, "A row is too long to be watched: select fewer columns, or left(column, 1000)");
+            &w->c->err, KL_E_TOO_LARGE, "a row is too large to watch; select fewer columns, or use left(column, 1000)");
     }
     if (kl_mcp__is(type, "error")) {
         struct kl_slice text = kl_json_text(message, "message", w->c->r->arena);
@@ -425,7 +428,8 @@ static void on_tick(struct kl_task *t) {
     int64_t now_ms = kl_clock_mono_ms();
     enum kl_rc rc = kl_mcp__check_waiting(c);
     if (rc == KL_OK && now_ms - c->started_ms > LOAD_MAX_MS) {
-        rc = kl_fail(&c->err, KL_E_TIMEOUT, "The rows of the query were not read within %d s", LOAD_MAX_MS / 1000);
+        rc = kl_fail(
+            &c->err, KL_E_TIMEOUT, "could not read the rows of the query within %d seconds", LOAD_MAX_MS / 1000);
     }
     if (rc != KL_OK) {
         end_watch(w, rc);
@@ -452,7 +456,7 @@ static enum kl_rc read_cursor(struct watch *w, struct kl_slice text) {
     w->has_known = dot != NULL;
     w->since = text.len > 0 ? w->since : -1;
     if (!is_valid && text.len > 0) {
-        return kl_fail(&w->c->err, KL_E_INVALID_INPUT, "since must be the cursor of an earlier answer, or \"0\"");
+        return kl_fail(&w->c->err, KL_E_INVALID_INPUT, "since must be the cursor from an earlier response, or \"0\"");
     }
     return KL_OK;
 }

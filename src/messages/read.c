@@ -44,7 +44,7 @@ struct kl_msg_shape {
     { .kind = NONE }                                                                                                   \
     }                                                                                                                  \
     ;                                                                                                                  \
-    _Static_assert(KL_LEN(fields) <= 33, "a set of fields has 32 bits");                                               \
+    _Static_assert(KL_LEN(fields) <= 33, "a message type can have at most 32 fields");                                 \
     static const struct kl_msg_shape shape = {sizeof(self), fields};                                                   \
     return &shape;                                                                                                     \
     }
@@ -474,7 +474,7 @@ static enum kl_rc misfit(struct reader *r, struct kl_slice name, const char *wha
 static enum kl_rc wrong_type(struct reader *r, const struct field *f) {
     static const char *const wanted[] = {[TEXT] = "must be a string",
         [BOOL] = "must be true or false",
-        [WHOLE] = "must be a whole number, 0 or more",
+        [WHOLE] = "must be a non-negative integer",
         [PARAMS] = "must be an array",
         [OBJECT] = "must be an object",
         [LIST] = "must be an array of objects"};
@@ -648,13 +648,13 @@ static enum kl_rc read_member(struct reader *r, const struct kl_msg_shape *shape
     const struct field *f = find_field(shape, name, &closed);
     if (!f) {
         if (closed) {
-            misfit(r, name, "is no field of this request");
+            misfit(r, name, "is not a field of this request");
         }
         return skip_value(r, 0);
     }
     uint32_t bit = 1u << (f - shape->fields);
     if (*seen & bit) {
-        misfit(r, f->name, "is given twice");
+        misfit(r, f->name, "is specified twice");
         return skip_value(r, 0);
     }
     *seen |= bit;
@@ -740,8 +740,8 @@ enum kl_rc kl_msg_read_sql_request(
     char *text, size_t len, struct kl_arena *arena, struct kl_msg_sql_request *ret, struct kl_err *err) {
     KL_TRY(kl_msg_read(kl_msg_shape_sql_request(), text, len, arena, ret, err));
     if (ret->statements && (ret->sql.ptr || ret->params.n)) {
-        return kl_fail(
-            err, KL_E_INVALID_INPUT, "Invalid JSON payload: \"statements\" stands in place of \"sql\" and \"params\"");
+        return kl_fail(err, KL_E_INVALID_INPUT,
+            "Invalid JSON payload: \"statements\" cannot be combined with \"sql\" or \"params\"");
     }
     if (!ret->statements && !ret->sql.ptr) {
         return kl_fail(err, KL_E_INVALID_INPUT, "Invalid JSON payload: \"sql\" is missing");

@@ -246,7 +246,7 @@ void kl_net__hide_internals(struct kl_net__request *r, enum kl_rc rc, struct kl_
     }
     kl_log_error("net", "request %s: %s: %s", r->id, kl_rc_name(rc), err->msg);
     if (!kl_role_is_admin(r->session.actor_role)) {
-        kl_fail(err, rc, "The server could not run this request (request id %s)", r->id);
+        kl_fail(err, rc, "internal server error (request id %s)", r->id);
     }
 }
 
@@ -306,12 +306,12 @@ static void send_error_body(h2o_ostream_t *self, h2o_req_t *req, h2o_iovec_t *bu
 
 /* Returns the JSON body for an error that h2o generated, allocated in the pool of `req`. */
 static h2o_iovec_t error_body(h2o_req_t *req) {
-    struct kl_msg_error_response m = {.error = KL_S("BAD_REQUEST"), .message = KL_S("The request is not valid HTTP.")};
+    struct kl_msg_error_response m = {.error = KL_S("BAD_REQUEST"), .message = KL_S("invalid HTTP request")};
     const struct kl_net__loop *l = H2O_STRUCT_FROM_MEMBER(struct kl_net__loop, ctx, req->conn->ctx);
     ssize_t at = h2o_find_header(&req->headers, H2O_TOKEN_CONTENT_LENGTH, -1);
     if (req->res.status == 413) {
         m = (struct kl_msg_error_response){.error = KL_S("BODY_TOO_LARGE"),
-            .message = KL_S("The request's body is too large."),
+            .message = KL_S("request body is too large"),
             .max_bytes = (int64_t)l->net->o.max_body_bytes};
         if (at >= 0) {
             kl_parse_i64(kl_net__slice(req->headers.entries[at].value), &m.size_bytes);

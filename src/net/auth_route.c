@@ -115,7 +115,7 @@ static void on_done(struct kl_auth_op *op) {
     case KL_AUTH_SETUP: {
         const struct kl_msg_user user = user_of(&op->record);
         kl_msg_put_setup_response(&r->out,
-            &(struct kl_msg_setup_response){.user = &user, .message = KL_S("Setup is complete. Log in to go on.")});
+            &(struct kl_msg_setup_response){.user = &user, .message = KL_S("Setup is complete. Log in to continue.")});
         break;
     }
     }
@@ -145,7 +145,7 @@ bool kl_net__admit_login(struct kl_net__request *r) {
     }
     kl_net__add_retry(r);
     kl_net__count_error(r, KL_E_RATE_LIMIT);
-    kl_net__respond_error(r, 429, "rate_limited", "Too many authentication attempts. Please slow down.");
+    kl_net__respond_error(r, 429, "rate_limited", "too many authentication attempts from this address");
     return false;
 }
 
@@ -165,13 +165,15 @@ bool kl_net__read_login(struct kl_net__request *r, size_t limit, const struct kl
 
 static void log_in_by_code(struct kl_net__request *r, const struct kl_msg_login_request *m) {
     if (m->user.ptr || m->email.ptr || m->password.ptr) {
-        kl_net__respond_error(r, 400, "invalid_input", "\"code\" stands in place of \"user\" and \"password\"");
+        kl_net__respond_error(
+            r, 400, "invalid_input", "\"code\" cannot be combined with \"user\", \"email\" or \"password\"");
         return;
     }
     if (!r->local || !kl_login_code_use(r->loop->net->codes, m->code, kl_clock_mono_ns())) {
         kl_net__count_error(r, KL_E_INVALID_CREDENTIALS);
         kl_net__respond_error(r, 401, "unauthorized",
-            "The code is good for one login within a minute, on the server's own machine. `kalam ui` gets another");
+            "invalid login code: a code is valid once, for one minute, on the server's machine; run `kalam ui` to get "
+            "a new one");
         return;
     }
     r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN, .user = KL_S("root"), .proof = "with a code of `kalam ui`"};
@@ -190,7 +192,7 @@ void kl_net__auth_login(struct kl_net__request *r) {
     }
     if (!m.user.ptr == !m.email.ptr) {
         kl_fail(&err, KL_E_INVALID_INPUT, "Invalid JSON payload: %s",
-            m.user.ptr ? "\"email\" stands in place of \"user\"" : "\"user\" is missing");
+            m.user.ptr ? "\"email\" cannot be combined with \"user\"" : "\"user\" is missing");
         kl_net__respond_failure(r, KL_E_INVALID_INPUT, &err);
         return;
     }
@@ -216,7 +218,8 @@ void kl_net__auth_code(struct kl_net__request *r) {
     }
     if (!r->local || !kl_net__is_root_token(r->loop->net, bearer(r))) {
         kl_net__count_error(r, KL_E_INVALID_CREDENTIALS);
-        kl_net__respond_error(r, 401, "unauthorized", "This needs the local root token, on the server's own machine");
+        kl_net__respond_error(r, 401, "unauthorized",
+            "this endpoint requires the local root token and a connection from the server's machine");
         return;
     }
     kl_login_code_make(r->loop->net->codes, kl_clock_mono_ns(), code);
@@ -244,7 +247,7 @@ void kl_net__auth_refresh(struct kl_net__request *r) {
         token = bearer(r);
     }
     if (!token.len) {
-        kl_net__respond_error(r, 401, "unauthorized", "A refresh token is required");
+        kl_net__respond_error(r, 401, "unauthorized", "a refresh token is required");
         return;
     }
     r->auth = (struct kl_auth_op){.kind = KL_AUTH_REFRESH, .token = kl_arena_dup(&r->arena, token)};
@@ -332,11 +335,11 @@ void kl_net__auth_setup(struct kl_net__request *r) {
         return;
     }
     if (!r->local && !r->loop->net->o.allow_remote_setup) {
-        kl_net__respond_error(r, 403, "forbidden", "Setup is only possible from the server's own machine");
+        kl_net__respond_error(r, 403, "forbidden", "setup is only allowed from the server's machine");
         return;
     }
     if (!asks_own_page(r)) {
-        kl_net__respond_error(r, 403, "forbidden", "Setup is not possible from a page of another server");
+        kl_net__respond_error(r, 403, "forbidden", "setup is not allowed from a page of another origin");
         return;
     }
     enum kl_rc rc = kl_net__read_json(r, BODY_MAX, kl_msg_shape_setup_request(), &m, &err);
@@ -376,7 +379,7 @@ static enum kl_rc write_change(
         KL_S("ALTER USER CURRENT_USER SET PASSWORD "), password, KL_S(" OLD PASSWORD "), old};
     struct kl_buf sql = {0};
     if (memchr(password.ptr, 0, password.len) || memchr(old.ptr, 0, old.len)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "A password has no NUL characters");
+        return kl_fail(err, KL_E_INVALID_INPUT, "password must not contain NUL characters");
     }
     for (size_t i = 0; i < KL_LEN(parts); i += 2) {
         kl_buf_slice(&sql, parts[i]);
@@ -438,13 +441,13 @@ void kl_net__auth_status(struct kl_net__request *r) {
             providers[n++] = (struct kl_msg_provider){.name = kl_slice_str(p->name)};
         }
     }
-    kl_msg_put_setup_status(&r->out,
-        &(struct kl_msg_setup_status){.needs_setup = needed,
-            .providers = n > 0 ? providers : NULL,
-            .n_providers = n,
-            .message = needed
-                           ? KL_S("No administrator has a password yet. kalam on the server's machine needs none; POST "
-                                  "/v1/api/auth/setup sets the first.")
-                           : KL_S("Server is set up.")});
+    kl_msg_put_setup_status(
+        &r->out, &(struct kl_msg_setup_status){.needs_setup = needed,
+                     .providers = n > 0 ? providers : NULL,
+                     .n_providers = n,
+                     .message = needed ? KL_S("No administrator has a password yet. Set the first one with POST "
+                                              "/v1/api/auth/setup, or run kalam on the "
+                                              "server's machine, which needs no password.")
+                                       : KL_S("Server is set up.")});
     kl_net__respond_json(r, 200);
 }

@@ -261,7 +261,7 @@ enum kl_rc kl_net__check_caller(struct kl_exec *x) {
         return kl_agent_check(r->loop->net->o.tokens, r->session.agent, &x->err);
     }
     if (!r->req) { /* the token was stored in h2o's request, which has been released */
-        return kl_fail(&x->err, KL_E_CANCELLED, "The request was given up");
+        return kl_fail(&x->err, KL_E_CANCELLED, "the request was canceled");
     }
     return r->token.ptr ? kl_net__check_token(r->loop, r->token, r->local, &r->arena, &who, &x->err) : KL_OK;
 }
@@ -367,7 +367,7 @@ void kl_net__authenticate_agent(struct kl_net__request *r, void (*next)(struct k
     } else {
         kl_net__add_challenge(r, 0);
         fail(r, r->headers.authorization.len ? KL_E_INVALID_CREDENTIALS : KL_E_MISSING_AUTHORIZATION,
-            "This address takes the token of an agent: make one with CREATE TOKEN or `kalam token create`, and send it "
+            "this endpoint requires an agent token; create one with CREATE TOKEN or `kalam token create`, and send it "
             "as `Authorization: Bearer kalam_...`");
     }
 }

@@ -315,10 +315,13 @@ void kl_net__body_cancel(struct kl_net__request *r) {
 }
 
 enum kl_rc kl_net__body_error(enum kl_rc rc, struct kl_err *err) {
-    return kl_fail(err, rc,
-        rc == KL_E_TIMEOUT         ? "The client sends next to nothing, and was given up"
-        : rc == KL_E_INVALID_INPUT ? "The body's chunks are not valid"
-                                   : "The body was cut off");
+    if (rc == KL_E_TIMEOUT) {
+        return kl_fail(err, rc, "timed out reading the request body");
+    }
+    if (rc == KL_E_INVALID_INPUT) {
+        return kl_fail(err, rc, "invalid chunked encoding in the request body");
+    }
+    return kl_fail(err, rc, "the request body is incomplete");
 }
 
 /* ---- lingering close, for responses that are sent before the body has ended ---- */

@@ -22,10 +22,10 @@ static enum kl_rc check_login(struct copying *c, struct kl_err *err) {
         return KL_OK;
     }
     if (kl_clock_wall_us() / 1000000 >= c->login->expires_s) {
-        return kl_fail(err, KL_E_TOKEN_EXPIRED, "The token has expired while the rows came");
+        return kl_fail(err, KL_E_TOKEN_EXPIRED, "the token expired while rows were being received");
     }
     if (kl_net__login_check(c->r->loop, c->login) != KL_GRANT_HOLDS) {
-        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "The token was revoked while the rows came");
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token was revoked while rows were being received");
     }
     return KL_OK;
 }
@@ -51,7 +51,7 @@ static void read_text(struct kl_feed *f, struct kl_buf *out) {
     struct copying *c = of_feed(f);
     struct kl_err err = {0};
     if (!c->r->req) {
-        f->take(f, false, kl_fail(&err, KL_E_CANCELLED, "the client has gone"), &err);
+        f->take(f, false, kl_fail(&err, KL_E_CANCELLED, "the client has disconnected"), &err);
     } else if (c->comes && c->r->loop->phase != KL_NET_SERVING) {
         /* with an Idempotency-Key, the client can resume after the restart */
         f->take(f, false, kl_fail(&err, KL_E_SHUTTING_DOWN, "the server is shutting down"), &err);
@@ -95,14 +95,14 @@ static enum kl_rc prepare(struct copying *c, struct kl_err *err) {
     struct kl_slice before = kl_query_get(r->query, "rows_before"), percent = kl_query_get(r->query, "percent"),
                     token = kl_auth_scheme(r->headers.authorization, "Bearer");
     if (!request.sql.len) {
-        return kl_fail(err, KL_E_EMPTY_SQL, "The address has to bring the statement: ?sql=COPY … FROM STDIN");
+        return kl_fail(err, KL_E_EMPTY_SQL, "missing parameter \"sql\": the URL must include ?sql=COPY … FROM STDIN");
     }
     if (before.ptr && (!kl_parse_u64(before, &c->feed.rows_before) || c->feed.rows_before > INT64_MAX)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "rows_before is a number of rows");
+        return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"rows_before\" must be a non-negative integer");
     }
     uint64_t said = 0;
     if (percent.ptr && (!kl_parse_u64(percent, &said) || said > 100)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "percent is a number up to 100");
+        return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"percent\" must be an integer from 0 to 100");
     }
     KL_TRY(kl_net__use_namespace(r, text_param(r, "namespace_id"), err));
     c->comes = kl_net__conn_of(r)->body.waits;

@@ -38,7 +38,7 @@ static enum kl_rc open_file(struct kl_net__download *d, struct kl_err *err) {
     kl_buf_deinit(&path);
     KL_TRY(rc);
     if (x->fd < 0 || fstat(x->fd, &st) != 0) {
-        return kl_fail(err, KL_E_NOT_FOUND, "Export not found");
+        return kl_fail(err, KL_E_NOT_FOUND, "export not found");
     }
     d->size = (uint64_t)st.st_size;
     return KL_OK;
@@ -73,7 +73,7 @@ static void fail_file(struct kl_net__download *d, enum kl_rc rc, const struct kl
     if (rc == KL_E_NOT_FOUND) {
         not_found(d->r);
     } else {
-        fail(d->r, rc, "The export cannot be read");
+        fail(d->r, rc, "could not read the export");
     }
 }
 

@@ -238,8 +238,8 @@ static void refuse_without_leader(struct kl_net__forward *f, const struct kl_clu
         }
     }
     if (kl_cluster_check_majority(cluster_of(f->r), &err) == KL_OK) {
-        kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "The cluster has no leader%s%s",
-            away[0] ? ": these nodes do not answer: " : "", away);
+        kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "the cluster has no leader%s%s", away[0] ? "; unreachable nodes: " : "",
+            away);
     }
     refuse(f, KL_E_CLUSTER_UNAVAILABLE, &err);
 }
@@ -293,7 +293,7 @@ static void ask_leader(struct kl_net__forward *f) {
     if (f->named && (!leader || !leader->reachable)) {
         enum kl_rc rc = leader ? KL_E_CLUSTER_UNAVAILABLE : KL_E_INVALID_INPUT;
         kl_fail(&err, rc, "X-Kalam-Node: node %u %s", f->named,
-            leader ? "does not answer" : "is not in this cluster; system.cluster has those that are");
+            leader ? "is not responding" : "is not in this cluster (see system.cluster)");
         refuse(f, rc, &err);
         return;
     }
@@ -313,14 +313,14 @@ static void ask_leader(struct kl_net__forward *f) {
     bool in_clear = !f->call.url.tls && !kl_url_is_local(&f->call.url);
     if (in_clear && kl_auth_scheme(f->r->headers.authorization, "Basic").ptr) {
         rc = kl_fail(&err, KL_E_INVALID_CREDENTIALS,
-            "A password is not passed on to another machine in clear: log in, and send the token");
+            "cannot forward a password to another machine without TLS; log in and send the token instead");
         refuse(f, rc, &err);
         return;
     }
     if (in_clear && is_by_root_token(f->r)) { /* an eavesdropper could use the signature to act as root for a minute */
         rc = kl_fail(&err, KL_E_INVALID_CREDENTIALS,
-            "What the local root token allows is not passed on to another machine in clear: log in as a user, or do it "
-            "at the machine of the leader, %s",
+            "cannot forward a request with the local root token to another machine without TLS; log in as a user, or "
+            "send the request on the leader's machine, %s",
             leader->api_addr);
         refuse(f, rc, &err);
         return;
@@ -429,13 +429,14 @@ static void on_done(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *
     } else if (rc == KL_OK) {
         relay(f, c->answer);
     } else if (unknown) {
-        kl_fail(&err, KL_E_FORWARD_FAILED, "The leader has not answered (%s): the request may have been done, or not",
-            problem->msg);
+        kl_fail(&err, KL_E_FORWARD_FAILED,
+            "no response from the leader (%s); the request may or may not have been executed", problem->msg);
         refuse(f, KL_E_FORWARD_FAILED, &err);
     } else {
         kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE,
-            "The request cannot be passed on to another server: %s. If that server runs, compare its server.host and "
-            "its address with cluster.peers here",
+            "could not forward the request to another server: %s; if that server is running, check that its "
+            "server.host "
+            "and address match cluster.peers on this server",
             problem->msg);
         refuse(f, KL_E_CLUSTER_UNAVAILABLE, &err);
     }
@@ -445,9 +446,9 @@ static void on_again(struct kl_task *t) {
     struct kl_net__forward *f = H2O_STRUCT_FROM_MEMBER(struct kl_net__forward, again.task, t);
     struct kl_err err = {0};
     if (f->cancelled) {
-        refuse(f, kl_fail(&err, KL_E_CANCELLED, "The request was given up"), &err);
+        refuse(f, kl_fail(&err, KL_E_CANCELLED, "the request was canceled"), &err);
     } else if (f->asked) {
-        on_done(&f->call, kl_fail(&err, KL_E_IO, "node %u says nothing any more", f->asked), &err);
+        on_done(&f->call, kl_fail(&err, KL_E_IO, "node %u is not responding", f->asked), &err);
     } else {
         ask_leader(f);
     }

@@ -43,8 +43,8 @@ bool kl_net__refuse_if_outdated(struct kl_net__request *r) {
         return false;
     }
     kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE,
-        "This server has data from before a recovery of its cluster (incarnation %u, and the client has seen %u): "
-        "stop it, and ask another one",
+        "this server has data from before a recovery of its cluster (incarnation %u, but the client has seen %u); "
+        "stop it and use another server",
         own.number, number);
     kl_net__respond_failure(r, KL_E_CLUSTER_UNAVAILABLE, &err);
     return true;

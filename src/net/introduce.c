@@ -80,7 +80,7 @@ static void look_for_account(struct kl_task *t) {
             return;
         }
         if (!job->who.has_new_email) {
-            job->rc = kl_fail(&job->err, rc, "Too many new accounts wait to be made: try again");
+            job->rc = kl_fail(&job->err, rc, "too many new accounts are waiting to be created; try again");
         }
     }
     end_introduction(t);

@@ -9,7 +9,7 @@
  * more than the check, which rarely fails. */
 static void refuse_late(struct kl_net__request *r) {
     struct kl_err err = {0};
-    kl_fail(&err, KL_E_SHUTTING_DOWN, "The server is shutting down");
+    kl_fail(&err, KL_E_SHUTTING_DOWN, "the server is shutting down");
     kl_net__respond_failure(r, KL_E_SHUTTING_DOWN, &err);
 }
 
@@ -22,7 +22,7 @@ bool kl_net__serving(struct kl_net__request *r) {
 }
 
 enum kl_rc kl_net__told(const struct kl_net__request *r, enum kl_rc rc, struct kl_err *err) {
-    return r->stopped && rc == KL_E_CANCELLED ? kl_fail(err, KL_E_SHUTTING_DOWN, "The server is shutting down") : rc;
+    return r->stopped && rc == KL_E_CANCELLED ? kl_fail(err, KL_E_SHUTTING_DOWN, "the server is shutting down") : rc;
 }
 
 /* Sends the delayed 429 response to a request that exceeded the rate limit of its address. */
@@ -37,7 +37,7 @@ static void refuse_rate(struct kl_task *t) {
     kl_net__add_header(r, "x-ratelimit-reset", kl_slice_str(reset));
     kl_buf_clear(&r->out);
     kl_msg_put_error_response(&r->out, &(struct kl_msg_error_response){.error = KL_S("RATE_LIMIT_EXCEEDED"),
-                                           .message = KL_S("Too many requests from this address. Please slow down."),
+                                           .message = KL_S("too many requests from this address"),
                                            .retry_after_seconds = 1});
     kl_net__count_error(r, KL_E_RATE_LIMIT);
     kl_net__respond_json(r, 429);

@@ -38,7 +38,7 @@ enum kl_rc kl_net__login_new(
     if (rc == KL_OK && kl_clock_wall_us() / 1000000 >= who.expires_s) {
         /* Token verification allows for clock skew, but a connection with an expired token would be closed
          * immediately. */
-        rc = kl_fail(err, KL_E_TOKEN_EXPIRED, "Token expired");
+        rc = kl_fail(err, KL_E_TOKEN_EXPIRED, "the token has expired");
     }
     if (rc == KL_OK) {
         *ret = kl_net__login_of(&who, generation);

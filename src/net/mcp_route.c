@@ -117,7 +117,7 @@ static enum kl_rc check_caller(struct kl_mcp_request *m, struct kl_err *err) {
     const struct kl_net_options *o = &door_of(m)->r->loop->net->o;
     struct kl_cluster *cluster = kl_engine_cluster(o->engine);
     if (cluster && kl_cluster_staleness_ms(cluster) > o->leader_timeout_ms) {
-        return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "This server is cut off from its cluster");
+        return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "this server is disconnected from its cluster");
     }
     return kl_agent_check(o->tokens, m->session.agent, err);
 }
@@ -210,10 +210,11 @@ static bool is_origin_allowed(const struct kl_net__request *r) {
 void kl_net__mcp(struct kl_net__request *r) {
     kl_net__anonymous(r);
     if (!is_origin_allowed(r)) {
-        refuse(r, KL_E_PERMISSION_DENIED, "Pages of this origin may not call /mcp: see security.cors.allowed_origins");
+        refuse(r, KL_E_PERMISSION_DENIED,
+            "requests to /mcp are not allowed from this origin (security.cors.allowed_origins)");
     } else if (r->query.len > 0) { /* ignoring a parameter such as `read_only=true` would mislead the client */
-        refuse(
-            r, KL_E_INVALID_INPUT, "/mcp takes no parameters in its address: the token's scope says what is allowed");
+        refuse(r, KL_E_INVALID_INPUT,
+            "/mcp does not accept query parameters; the token's scope determines the permissions");
     } else {
         kl_net__authenticate_agent(r, take_body);
     }

@@ -10,7 +10,7 @@
 #include <openssl/crypto.h>
 
 #define BODY_MAX 16384
-#define BAD_CODE "The code is wrong, or older than a minute: sign in again"
+#define BAD_CODE "the authorization code is invalid or older than one minute; sign in again"
 
 struct kl_oauth_keys kl_net__oauth_keys(const struct kl_net__request *r) {
     struct kl_oauth_keys k;
@@ -37,8 +37,7 @@ enum kl_rc kl_net__check_resource(struct kl_slice resource, struct kl_slice issu
         return KL_OK;
     }
     return kl_fail(err, KL_E_INVALID_INPUT,
-        "The resource is another one than %.*s/mcp. If that is not this server's address, set "
-        "server.public_origin",
+        "the requested resource is not %.*s/mcp; if that is not this server's URL, set server.public_origin",
         KL_FMT(issuer));
 }
 
@@ -161,7 +160,8 @@ static void respond_token(struct kl_exec *exec) {
         return;
     }
     if (x->redeem.rc == KL_E_EXISTS) {
-        respond_refusal(r, 400, "invalid_grant", "The code was used before, and its token has ended: sign in again");
+        respond_refusal(r, 400, "invalid_grant",
+            "the authorization code was already used, and its token has been revoked; sign in again");
     } else if (exec->rc != KL_OK) {
         respond_trouble(r, exec->rc, &exec->err);
     } else {
@@ -179,7 +179,8 @@ static enum kl_rc find_user(const struct exchange *x, struct kl_user *u, struct 
     bool is_same = rc == KL_OK && u->deleted_us == 0 && u->created_us == x->code.user_created_us &&
                    u->token_epoch == x->code.epoch;
     if (!is_same && (rc == KL_OK || rc == KL_E_NOT_FOUND)) {
-        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "The account has changed since: sign in again");
+        return kl_fail(
+            err, KL_E_INVALID_CREDENTIALS, "the account has changed since the code was issued; sign in again");
     }
     return rc;
 }
@@ -240,12 +241,12 @@ static const char *check_exchange(struct exchange *x, struct kl_slice form, stru
                     uri = kl_net__form_value(r, form, "redirect_uri");
     struct kl_slice grant = kl_net__form_value(r, form, "grant_type");
     if (!kl_slice_eq_str(grant, "authorization_code")) {
-        kl_fail(
-            err, KL_E_INVALID_INPUT, "The body is a form with grant_type=authorization_code. There is no other grant");
+        kl_fail(err, KL_E_INVALID_INPUT,
+            "the body must be a form with grant_type=authorization_code, which is the only supported grant type");
         return grant.ptr != NULL ? "unsupported_grant_type" : "invalid_request";
     }
     if (!kl_oauth_client_open(&keys, client_id, &x->client)) {
-        kl_fail(err, KL_E_INVALID_INPUT, "The client_id is not one of this server: register again");
+        kl_fail(err, KL_E_INVALID_INPUT, "the client_id was not issued by this server; register again");
         return "invalid_client";
     }
     const char *wrong = NULL;
@@ -253,9 +254,9 @@ static const char *check_exchange(struct exchange *x, struct kl_slice form, stru
         x->code.expires_s < kl_clock_wall_us() / KL_US_PER_SEC) {
         wrong = BAD_CODE;
     } else if (!has_digest(client_id, x->code.client) || (uri.ptr != NULL && !has_digest(uri, x->code.uri))) {
-        wrong = "The code is for another client_id or redirect_uri";
+        wrong = "the authorization code was issued for another client_id or redirect_uri";
     } else if (!kl_oauth_verifies(kl_net__form_value(r, form, "code_verifier"), x->code.challenge)) {
-        wrong = "The code_verifier is not that of the code_challenge";
+        wrong = "the code_verifier does not match the code_challenge";
     }
     if (wrong != NULL) {
         kl_fail(err, KL_E_INVALID_INPUT, "%s", wrong);

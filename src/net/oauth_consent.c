@@ -53,7 +53,7 @@ static unsigned read_scopes(struct kl_slice text) {
 static enum kl_rc read_request(struct kl_net__request *r, struct kl_slice query, struct asking *a, struct kl_err *err) {
     const struct kl_oauth_keys keys = kl_net__oauth_keys(r);
     if (query.len > QUERY_MAX) {
-        return kl_fail(err, KL_E_TOO_LARGE, "Its request is longer than %d bytes", QUERY_MAX);
+        return kl_fail(err, KL_E_TOO_LARGE, "the authorization request is longer than %d bytes", QUERY_MAX);
     }
     *a = (struct asking){.r = r,
         .query = query,
@@ -64,18 +64,18 @@ static enum kl_rc read_request(struct kl_net__request *r, struct kl_slice query,
         .asked = read_scopes(kl_net__form_value(r, query, "scope"))};
     if (!kl_oauth_client_open(&keys, a->client_id, &a->client)) {
         return kl_fail(err, KL_E_INVALID_INPUT,
-            "Its client_id is not one of this server. Remove the server from the program, and add it again");
+            "the client_id was not issued by this server; remove the server from the application and add it again");
     }
     if (!kl_oauth_client_has(&a->client, a->uri)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "Its redirect_uri is not one that it has registered");
+        return kl_fail(err, KL_E_INVALID_INPUT, "the redirect_uri is not registered for this client");
     }
     if (!kl_slice_eq_str(kl_net__form_value(r, query, "response_type"), "code")) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "Its response_type has to be code");
+        return kl_fail(err, KL_E_INVALID_INPUT, "response_type must be \"code\"");
     }
     if (!kl_slice_eq_str(kl_net__form_value(r, query, "code_challenge_method"), "S256") ||
         !kl_oauth_is_challenge(a->challenge)) {
-        return kl_fail(
-            err, KL_E_INVALID_INPUT, "It has to use PKCE: a code_challenge, with code_challenge_method=S256");
+        return kl_fail(err, KL_E_INVALID_INPUT,
+            "PKCE is required: the request must have a code_challenge and code_challenge_method=S256");
     }
     KL_TRY(kl_net__check_resource(kl_net__form_value(r, query, "resource"), kl_net__own_address(r), err));
     return kl_redirect_parse(a->uri, &a->redirect, err);
@@ -171,7 +171,7 @@ static void grant_code(struct kl_auth_op *op) {
     if (op->rc != KL_OK) {
         r->retry_s = op->retry_s;
         kl_net__count_error(r, op->rc);
-        respond_form(a, status == 429 ? 429 : 403, status == 429 ? op->err.msg : "The name or the password is wrong.");
+        respond_form(a, status == 429 ? 429 : 403, status == 429 ? op->err.msg : "Incorrect user name or password.");
         return;
     }
     struct kl_oauth_code code = {.expires_s = kl_clock_wall_us() / KL_US_PER_SEC + CODE_S,
@@ -233,7 +233,7 @@ void kl_net__oauth_consent(struct kl_net__request *r) {
     if (kl_query_get(form, "deny").ptr != NULL) {
         send_back(a, NULL);
     } else if (a->user.len == 0 || password.len == 0 || password.len > 256) {
-        respond_form(a, 403, "Give your name and your password.");
+        respond_form(a, 403, "Enter your user name and password.");
     } else if (!kl_net__admit_auth(r->loop, &r->ip, false)) {
         respond_form(a, 429, "Too many attempts. Try again in a moment.");
     } else {

@@ -254,7 +254,7 @@ void kl_net__pg_open(struct kl_net__conn *from) {
     }
     if (n->o.connection_protection && !c->local &&
         !kl_limiter_take(n->requests, kl_ip_site(&c->ip), kl_clock_mono_ns())) {
-        kl_pg_end(c->session, "53300", "too many new connections from this address: try again");
+        kl_pg_end(c->session, "53300", "too many new connections from this address; try again");
     }
     on_input(&c->transport, from->sock->input->bytes, from->sock->input->size);
 }

@@ -73,7 +73,7 @@ static void wait_for_leader(struct kl_net__pg *c) {
     if (now_ms <= c->leader_by_ms) {
         try_again(c, is_first ? 0 : LEADER_WAIT_MS);
     } else {
-        fail(c, kl_fail(&x->err, KL_E_CLUSTER_UNAVAILABLE, "The cluster has no leader now: try again"));
+        fail(c, kl_fail(&x->err, KL_E_CLUSTER_UNAVAILABLE, "the cluster has no leader; try again"));
     }
 }
 
@@ -115,7 +115,7 @@ static void wait_for_rate(struct kl_net__pg *c) {
     if (!c->was_slowed) {
         c->was_slowed = true;
         kl_pg_warn(c->session, "01000",
-            "statements are delayed: this user sends more than the server's rate_limit.max_queries_per_sec");
+            "statements are being delayed because this user exceeds rate_limit.max_queries_per_sec");
     }
     kl_loop_post_later(c->loop->loop, &c->later, RATE_WAIT_MS);
 }

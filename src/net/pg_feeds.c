@@ -217,7 +217,7 @@ void kl_net__pg_subscribe(void *ctx, enum kl_pg_feed feed, const struct kl_pg_su
     struct kl_topic *topic = find_topic(c, u->topic);
     if (topic != NULL && c->feeds->n_partitions + topic->options.partitions > PARTITIONS_MAX) {
         kl_live_client_error(
-            client, u->id, "SUBSCRIPTION_LIMIT_EXCEEDED", KL_S("A connection listens on at most 1024 partitions"));
+            client, u->id, "SUBSCRIPTION_LIMIT_EXCEEDED", KL_S("a connection can listen on at most 1024 partitions"));
     } else if (topic != NULL) {
         add_listener(c, u->id, topic);
     } else {
@@ -264,7 +264,7 @@ struct kl_slice kl_net__pg_next_message(void *ctx, enum kl_pg_feed feed) {
     struct kl_net__pg_feeds *f = c->feeds;
     give_back(f, feed);
     if (kl_live_client_overrun(f->clients[feed])) {
-        kl_pg_end(c->session, "53200", "terminating connection: a message of a live query could not be kept");
+        kl_pg_end(c->session, "53200", "terminating connection: could not queue a live query message");
         return KL_SLICE_NONE;
     }
     if ((f->taken[feed] = kl_live_client_take(f->clients[feed])) == NULL) {

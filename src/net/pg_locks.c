@@ -48,7 +48,7 @@ static enum kl_rc answer_claim(
     void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
     struct kl_advisory_claim claim;
     if (!kl_advisory_claim_decode(question, &claim)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "a message of another server cannot be read");
+        return kl_fail(err, KL_E_INVALID_INPUT, "invalid message from another node");
     }
     kl_buf_u8(answer, (uint8_t)decide(ctx, &claim));
     return KL_OK;
@@ -208,8 +208,8 @@ static bool is_leased(const struct kl_net__pg *c) {
 
 bool kl_net__pg_locks_hold(struct kl_net__pg *c) {
     if (is_leased(c) && (c->locks->is_lost || kl_clock_mono_ms() - c->locks->leased_ms > KL_ADVISORY_LEASE_MS)) {
-        kl_pg_end(c->session, "57P01",
-            "terminating connection: its advisory locks could not be renewed at the cluster's leader");
+        kl_pg_end(
+            c->session, "57P01", "terminating connection: could not renew its advisory locks at the cluster's leader");
         return false;
     }
     return true;

@@ -95,8 +95,8 @@ static void choose_challenge(struct kl_task *t) {
         return;
     }
     if (by_token && !is_private) {
-        kl_fail(&err, KL_E_REMOTE_ACCESS_DENIED, "a token is not sent over a network in clear");
-        kl_err_hint(&err, "Connect with TLS: the server needs postgres.tls_cert and postgres.tls_key for it.");
+        kl_fail(&err, KL_E_REMOTE_ACCESS_DENIED, "token authentication over a network requires TLS");
+        kl_err_hint(&err, "Connect with TLS. The server must have postgres.tls_cert and postgres.tls_key set.");
         refuse(c, KL_E_REMOTE_ACCESS_DENIED, &err);
         return;
     }
@@ -236,7 +236,7 @@ void kl_net__pg_log_in(void *ctx, const struct kl_pg_login *l) {
     } else if (kl_net__admit_auth(c->loop, &c->ip, false)) {
         ask_engine(in, NULL);
     } else {
-        refuse(c, kl_fail(&err, KL_E_RATE_LIMIT, "too many logins from this address: try again"), &err);
+        refuse(c, kl_fail(&err, KL_E_RATE_LIMIT, "too many login attempts from this address; try again"), &err);
     }
 }
 
@@ -246,10 +246,13 @@ bool kl_net__pg_check_login(struct kl_net__pg *c) {
     enum kl_grant_state state = kl_net__login_check(c->loop, c->login);
     bool expired = c->login->expires_s < INT64_MAX - 1 && kl_clock_wall_us() / KL_US_PER_SEC >= c->login->expires_s;
     if (state != KL_GRANT_HOLDS || expired) {
-        kl_pg_end(c->session, "28000",
-            expired                   ? "terminating connection: its token has expired"
-            : state == KL_GRANT_STALE ? "terminating connection: the user's role or password was changed"
-                                      : "terminating connection: its login was ended, or the user was dropped");
+        const char *message = "terminating connection: its login was revoked or the user was dropped";
+        if (expired) {
+            message = "terminating connection: its token has expired";
+        } else if (state == KL_GRANT_STALE) {
+            message = "terminating connection: the user's role or password was changed";
+        }
+        kl_pg_end(c->session, "28000", message);
     }
     return state == KL_GRANT_HOLDS && !expired;
 }

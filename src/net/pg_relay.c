@@ -61,7 +61,7 @@ static void start_visit(struct kl_task *t) {
     if (v->loop->phase == KL_NET_SERVING) {
         kl_engine_exec(v->loop->engine, v->x);
     } else {
-        v->x->rc = kl_fail(&v->x->err, KL_E_NOT_LEADER, "This server does not lead the cluster");
+        v->x->rc = kl_fail(&v->x->err, KL_E_NOT_LEADER, "this server is not the leader of the cluster");
         end_visit(v->x);
     }
 }
@@ -100,13 +100,13 @@ static enum kl_rc answer_run(struct kl_net *n, struct kl_reader *r, struct kl_bu
                                         : kl_pg_relayed_decode(kl_slice(r->ptr, (size_t)(r->end - r->ptr)), n->o.budget,
                                               KL_MIN(n->o.max_result_bytes, RESULT_BYTES));
     if (p == NULL) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "a message of another server cannot be read");
+        return kl_fail(err, KL_E_INVALID_INPUT, "invalid message from another node");
     }
     struct kl_exec *x = &p->request.x;
     memcpy(grant.session, session.ptr, sizeof grant.session);
     grant.role = (uint8_t)x->session.role;
     if (checks && kl_grant_check(n->o.tokens, n->o.store, x->session.user, &grant) != KL_GRANT_HOLDS) {
-        x->rc = kl_fail(&x->err, KL_E_MISSING_AUTHORIZATION, "the login of this connection has ended");
+        x->rc = kl_fail(&x->err, KL_E_MISSING_AUTHORIZATION, "the login of this connection is no longer valid");
     } else {
         run_on_loop(n, p);
     }
@@ -202,7 +202,7 @@ static void explain_silence(struct kl_pg_request *r, const struct kl_err *proble
         x->rc = kl_fail(&x->err, KL_E_CONFLICT, KL_TRANSACTION_LOST);
     } else {
         x->rc = kl_fail(&x->err, KL_E_FORWARD_FAILED,
-            "The leader has not answered (%s): the statement may have been done, or not", problem->msg);
+            "no response from the leader (%s); the statement may or may not have been executed", problem->msg);
     }
 }
 
@@ -227,12 +227,12 @@ static void ask_leader(struct kl_task *t) {
     kl_pg_request_encode(r, &question);
     const struct kl_peer_question q = {.node = c->relayed_to, .name = "postgres/run", .text = kl_buf_view(&question)};
     if (question.failed) {
-        r->x.rc = kl_fail(&r->x.err, KL_E_TOO_LARGE, "the statement is too large to be passed on to the leader");
+        r->x.rc = kl_fail(&r->x.err, KL_E_TOO_LARGE, "the statement is too large to be forwarded to the leader");
     } else if (ask(c->loop->net, q, r->x.timeout_ms > 0 ? r->x.timeout_ms + MARGIN_MS : UNLIMITED_MS, &answer,
                    &problem) != KL_OK) {
         explain_silence(r, &problem);
     } else if (!kl_pg_answer_decode(r, kl_buf_view(&answer))) {
-        kl_fail(&problem, KL_E_TOO_LARGE, "its answer is too large for this server's memory, or cannot be read");
+        kl_fail(&problem, KL_E_TOO_LARGE, "the response is invalid or too large for this server's memory");
         explain_silence(r, &problem);
     }
     kl_buf_deinit(&question);

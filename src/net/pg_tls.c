@@ -49,12 +49,13 @@ static enum kl_rc read_pair(struct kl_net__certificate *c, struct kl_err *err) {
         SSL_CTX_check_private_key(ctx) != 1) {
         ERR_clear_error();
         SSL_CTX_free(ctx);
-        return has_cert
-                   ? kl_fail(err, KL_E_INVALID_INPUT,
-                         "postgres.tls_key: %s cannot be read as the certificate's key, in PEM without a passphrase",
-                         c->key_path)
-                   : kl_fail(err, KL_E_INVALID_INPUT, "postgres.tls_cert: %s cannot be read as a certificate in PEM",
-                         c->cert_path);
+        if (!has_cert) {
+            return kl_fail(
+                err, KL_E_INVALID_INPUT, "postgres.tls_cert: could not read \"%s\" as a PEM certificate", c->cert_path);
+        }
+        return kl_fail(err, KL_E_INVALID_INPUT,
+            "postgres.tls_key: could not read \"%s\" as the certificate's key in PEM format without a passphrase",
+            c->key_path);
     }
     SSL_CTX_free(c->ctx); /* existing connections hold their own references to the old context */
     c->ctx = ctx;
@@ -73,7 +74,7 @@ enum kl_rc kl_net__certificate_new(
     const struct kl_net_options *o, struct kl_net__certificate **ret, struct kl_err *err) {
     const struct kl_net_postgres *p = &o->postgres;
     if ((p->tls_cert[0] == '\0') != (p->tls_key[0] == '\0') || (p->require_tls && p->tls_cert[0] == '\0')) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "TLS needs both postgres.tls_cert and postgres.tls_key");
+        return kl_fail(err, KL_E_INVALID_INPUT, "TLS requires both postgres.tls_cert and postgres.tls_key");
     }
     if (p->tls_cert[0] == '\0') {
         return KL_OK;
@@ -107,7 +108,7 @@ struct kl_net__tls *kl_net__tls_new(struct kl_net__certificate *c) {
     struct kl_err err;
     pthread_mutex_lock(&c->lock);
     if (kl_clock_mono_ms() >= c->look_ms && read_if_changed(c, &err) != KL_OK) {
-        kl_log_warn("postgres", "the certificate in use stays: %s", err.msg);
+        kl_log_warn("postgres", "keeping the previous certificate: %s", err.msg);
     }
     t->ssl = SSL_new(c->ctx);
     pthread_mutex_unlock(&c->lock);

@@ -304,10 +304,13 @@ bool kl_net__is_packed(const struct kl_net__request *r) {
 }
 
 enum kl_rc kl_net__unpack_error(enum kl_rc rc, size_t max, struct kl_err *err) {
-    return rc == KL_E_NOMEM ? kl_fail(err, rc, "out of memory")
-           : rc == KL_E_TOO_LARGE
-               ? kl_fail(err, KL_E_INVALID_INPUT, "The body is longer than %zu bytes when unpacked", max)
-               : kl_fail(err, KL_E_INVALID_INPUT, "The body is not valid gzip");
+    if (rc == KL_E_NOMEM) {
+        return kl_fail(err, rc, "out of memory");
+    }
+    if (rc == KL_E_TOO_LARGE) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "decompressed request body exceeds the limit of %zu bytes", max);
+    }
+    return kl_fail(err, KL_E_INVALID_INPUT, "request body is not valid gzip data");
 }
 
 enum kl_rc kl_net__body(struct kl_net__request *r, size_t max, struct kl_slice *ret, struct kl_err *err) {
@@ -316,7 +319,8 @@ enum kl_rc kl_net__body(struct kl_net__request *r, size_t max, struct kl_slice *
     struct kl_buf plain;
     if (!encoding.len || kl_slice_ieq_str(encoding, "identity")) {
         *ret = body;
-        return body.len <= max ? KL_OK : kl_fail(err, KL_E_INVALID_INPUT, "The body is longer than %zu bytes", max);
+        return body.len <= max ? KL_OK
+                               : kl_fail(err, KL_E_INVALID_INPUT, "request body exceeds the limit of %zu bytes", max);
     }
     if (!kl_net__is_packed(r)) {
         return kl_fail(err, KL_E_CONTENT_ENCODING, "Content-Encoding must be gzip or none");

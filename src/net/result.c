@@ -17,7 +17,7 @@ static void begin_result(struct kl_net__request *r) {
 static enum kl_rc check_room(const struct kl_net__request *r, struct kl_err *err) {
     if (r->out.failed) {
         return kl_fail(err, KL_E_TOO_LARGE,
-            "The result is larger than %zu bytes (limits.max_result_bytes); ask for fewer rows",
+            "the result exceeds the limit of %zu bytes (limits.max_result_bytes); request fewer rows",
             r->loop->net->o.max_result_bytes);
     }
     return KL_OK;
@@ -66,7 +66,7 @@ static void put_cell(struct kl_net__request *r, const struct kl_val *vals, size_
 static enum kl_rc sink_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     struct kl_net__request *r = owner(s);
     if (atomic_load_explicit(&r->exec.cancelled, memory_order_relaxed)) {
-        return kl_fail(err, KL_E_CANCELLED, "the client has gone");
+        return kl_fail(err, KL_E_CANCELLED, "the client has disconnected");
     }
     kl_buf_puts(&r->out, r->n_rows++ ? ",[" : "[");
     atomic_store_explicit(&r->exec.rows_so_far, r->n_rows, memory_order_relaxed);

@@ -102,7 +102,7 @@ static const struct route *find_route(struct kl_slice path) {
 
 static void unknown(struct kl_net__request *r) {
     char text[180];
-    snprintf(text, sizeof(text), "There is nothing at %.*s. SQL goes to POST /v1/api/sql, MCP to POST /mcp",
+    snprintf(text, sizeof(text), "no endpoint at %.*s; use POST /v1/api/sql for SQL, or POST /mcp for MCP",
         (int)KL_MIN(r->path.len, (size_t)100), r->path.ptr);
     kl_net__respond_error(r, 404, "not_found", text);
 }
@@ -113,7 +113,8 @@ static void run_route(const struct route *route, struct kl_net__request *r) {
     struct kl_err err = {0};
     bool lacks_store = route->flags & (STORE | STORE_HERE) && kl_net__is_filling(r->loop->net);
     if (lacks_store && (route->flags & STORE_HERE || r->passed_on)) {
-        kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "This server is being filled with the cluster's data: ask another one");
+        kl_fail(
+            &err, KL_E_CLUSTER_UNAVAILABLE, "this server is still receiving the cluster's data; use another server");
         kl_net__respond_failure(r, KL_E_CLUSTER_UNAVAILABLE, &err);
     } else if (lacks_store || (route->flags & LEADER && kl_net__may_forward(r))) {
         kl_net__forward(r);
@@ -132,12 +133,13 @@ int kl_net__route(h2o_handler_t *handler, h2o_req_t *req) {
     struct kl_net__request *r = kl_net__request_new(l, req);
     if (kl_net__is_ambiguous(r)) {
         req->http1_is_persistent = 0;
-        kl_net__respond_error(r, 400, "BAD_REQUEST", "The request says more than once how long its body is");
+        kl_net__respond_error(r, 400, "BAD_REQUEST", "the request declares its body length more than once");
         return 0;
     }
     if (r->headers.passed_on.len && !kl_net__take_claim(r)) {
         kl_net__respond_error(r, 403, "forbidden",
-            "X-Kalam-Forwarded is not signed by a member of this cluster: compare auth.jwt_secret, and the clocks");
+            "X-Kalam-Forwarded is not signed by a node of this cluster; check that auth.jwt_secret and the clocks "
+            "match");
         return 0;
     }
     const struct route *route = find_route(r->path);
@@ -158,7 +160,7 @@ int kl_net__route(h2o_handler_t *handler, h2o_req_t *req) {
             allowed = KL_S("POST, OPTIONS");
         }
         kl_net__add_header(r, "allow", allowed);
-        kl_net__respond_error(r, 405, "method_not_allowed", "This path does not take this method");
+        kl_net__respond_error(r, 405, "method_not_allowed", "method is not allowed for this path");
     } else if (!kl_net__refuse_if_outdated(r)) {
         r->auth_envelope = route->flags & AUTH_ENVELOPE;
         if (!(route->flags & OF_NODE && kl_net__forward_if_named(r))) {

@@ -152,7 +152,7 @@ static enum kl_rc resolve(const char *host, struct addrinfo **ret, struct kl_err
         .ai_family = AF_UNSPEC, .ai_socktype = SOCK_STREAM, .ai_flags = AI_PASSIVE | AI_NUMERICSERV};
     int rc = getaddrinfo(host, "0", &hints, ret);
     if (rc != 0) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "cannot resolve the address %s: %s", host, gai_strerror(rc));
+        return kl_fail(err, KL_E_INVALID_INPUT, "cannot resolve host \"%s\": %s", host, gai_strerror(rc));
     }
     return KL_OK;
 }
@@ -279,8 +279,8 @@ static enum kl_rc parse_proxies(struct kl_net *n, struct kl_err *err) {
     n->proxies = kl_xcalloc(n->o.n_trusted_proxies + 1, sizeof *n->proxies);
     for (size_t i = 0; i < n->o.n_trusted_proxies; i++) {
         if (!kl_cidr_parse(kl_slice_str(n->o.trusted_proxies[i]), &n->proxies[i])) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "security.trusted_proxy_ranges: \"%s\" is no address or CIDR range",
-                n->o.trusted_proxies[i]);
+            return kl_fail(err, KL_E_INVALID_INPUT,
+                "security.trusted_proxy_ranges: \"%s\" is not an IP address or CIDR range", n->o.trusted_proxies[i]);
         }
     }
     return KL_OK;
@@ -312,7 +312,7 @@ static enum kl_rc init_loop(struct kl_net *n, unsigned i, struct kl_err *err) {
     kl_net__list_init(&l->pgs);
     l->loop = kl_loop_new(i);
     if (!l->loop) {
-        return kl_fail(err, KL_E_NOMEM, "no resources left for a network loop");
+        return kl_fail(err, KL_E_NOMEM, "not enough resources to create an event loop");
     }
     l->uv = kl_loop_uv(l->loop);
     l->engine = kl_engine_loop_new(n->o.engine, l->loop);

@@ -44,7 +44,7 @@ static void on_signup_done(struct kl_signup_op *op) {
     if (op->user.len > 0) {
         r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
             .user = op->user,
-            .proof = "by signing up, or by a mail",
+            .proof = "by sign-up or an email link",
             .done = op->kind == KL_SIGNUP_EMAIL ? respond_session : NULL};
         if (kl_net__serving(r)) {
             kl_net__submit_auth(r);
@@ -52,12 +52,13 @@ static void on_signup_done(struct kl_signup_op *op) {
         return;
     }
     if (op->kind == KL_SIGNUP_EMAIL) {
-        kl_msg_put_signup_response(&r->out,
-            &(struct kl_msg_signup_response){.message = KL_S("A mail is on its way. Open its link to finish.")});
+        kl_msg_put_signup_response(
+            &r->out, &(struct kl_msg_signup_response){
+                         .message = KL_S("A confirmation email is being sent. Open its link to finish signing up.")});
     } else {
-        kl_msg_put_message_response(
-            &r->out, &(struct kl_msg_message_response){
-                         .message = KL_S("If this address has an account, a mail is on its way.")});
+        kl_msg_put_message_response(&r->out,
+            &(struct kl_msg_message_response){
+                .message = KL_S("If an account exists for this address, a password reset email is being sent.")});
     }
     kl_net__respond_json(r, 200);
 }
@@ -73,7 +74,7 @@ static bool admit_hourly(struct kl_net__request *r) {
         return true;
     }
     struct kl_err err = {0};
-    kl_fail(&err, KL_E_RATE_LIMIT, "Too many accounts and mails were asked for from this address. Try again later.");
+    kl_fail(&err, KL_E_RATE_LIMIT, "too many sign-up or email requests from this address; try again later");
     r->retry_s = 3600 / n->o.max_signups_per_ip_per_hour + 1;
     kl_net__respond_auth_error(r, KL_E_RATE_LIMIT, "rate_limited", &err);
     return false;

@@ -12,7 +12,7 @@
 
 static void respond_too_large(struct kl_net__request *r) {
     struct kl_err err = {0};
-    kl_fail(&err, KL_E_TOO_LARGE, "The result is larger than %zu bytes (limits.max_result_bytes)",
+    kl_fail(&err, KL_E_TOO_LARGE, "the result exceeds the limit of %zu bytes (limits.max_result_bytes)",
         r->loop->net->o.max_result_bytes);
     kl_net__respond_failure(r, KL_E_TOO_LARGE, &err);
 }
@@ -147,10 +147,11 @@ static enum kl_rc set_statements(struct kl_net__request *r, const struct kl_msg_
 }
 
 static enum kl_rc set_staleness(struct kl_exec *x, struct kl_slice given, struct kl_err *err) {
-    return given.len == 0 || (kl_parse_i64(given, &x->max_staleness_ms) && x->max_staleness_ms >= -1)
-               ? KL_OK
-               : kl_fail(err, KL_E_INVALID_INPUT,
-                     "max_staleness_ms must be a whole number of milliseconds, or -1 for any age");
+    if (given.len == 0 || (kl_parse_i64(given, &x->max_staleness_ms) && x->max_staleness_ms >= -1)) {
+        return KL_OK;
+    }
+    return kl_fail(
+        err, KL_E_INVALID_INPUT, "max_staleness_ms must be a whole number of milliseconds, or -1 for no limit");
 }
 
 /* Sets up idempotency if the request has an Idempotency-Key. An empty key is an error, because the client would wrongly

@@ -67,7 +67,7 @@ static bool has_expired(const struct kl_net__request *r) {
 static enum kl_rc check_token(struct kl_net__request *r) {
     uint64_t generation = kl_tokens_generation(r->loop->net->o.tokens);
     if (r->waited && has_expired(r)) {
-        return kl_fail(&r->exec.err, KL_E_TOKEN_EXPIRED, "Token expired");
+        return kl_fail(&r->exec.err, KL_E_TOKEN_EXPIRED, "the token has expired");
     }
     r->stream->reader->checked_ns = kl_clock_mono_ns();
     if (generation == r->stream->generation && !(r->session.agent && r->waited)) {
@@ -75,8 +75,8 @@ static enum kl_rc check_token(struct kl_net__request *r) {
         return KL_OK;
     }
     if (!r->token.ptr && r->waited) {
-        return kl_fail(
-            &r->exec.err, KL_E_OVERLOADED, "Accounts have changed, and the password is needed anew: ask again");
+        return kl_fail(&r->exec.err, KL_E_OVERLOADED,
+            "user accounts have changed, so the password must be checked again; repeat the request");
     }
     const struct kl_arena_mark mark = kl_arena_mark(&r->arena);
     r->stream->generation = generation;
@@ -367,7 +367,7 @@ static void read_page(struct kl_net__stream_reader *d) {
         kl_net__in_pool(r, read_in_pool, on_page);
         return;
     }
-    d->rc = d->rc == KL_E_COSTLY ? kl_fail(&r->exec.err, KL_E_SHUTTING_DOWN, "The server is shutting down") : d->rc;
+    d->rc = d->rc == KL_E_COSTLY ? kl_fail(&r->exec.err, KL_E_SHUTTING_DOWN, "the server is shutting down") : d->rc;
     on_page(r);
 }
 
@@ -386,14 +386,15 @@ static enum kl_rc read_query(struct kl_net__stream_reader *d, struct kl_slice qu
     }
     d->read.from_tail = kl_slice_eq_str(offset, "now");
     if (live.ptr && d->mode == AT_ONCE) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "live is long-poll or sse");
+        return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"live\" must be \"long-poll\" or \"sse\"");
     }
     bool is_known =
         d->read.from_tail || kl_slice_eq_str(offset, "-1") || kl_durable_offset_parse(offset, &d->read.from);
     bool is_alone =
         is_known && !kl_query_get(kl_slice_from(query, (size_t)(offset.ptr - query.ptr) + offset.len), "offset").ptr;
     if ((offset.ptr || live.ptr) && !is_alone) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "Give one offset: -1, now, or one that the stream has answered");
+        return kl_fail(err, KL_E_INVALID_INPUT,
+            "exactly one parameter \"offset\" is required: -1, now, or an offset returned by the stream");
     }
     const struct kl_slice last_id = kl_net__header(d->r, "last-event-id");
     if (d->mode == EVENTS && last_id.len > 0) {
@@ -422,7 +423,7 @@ static void uncount_reader(void *chunk) {
 static enum kl_rc count_reader(struct kl_net__request *r, struct kl_err *err) {
     if (!kl_durable_enter(engine_of(r), r->session.user)) {
         return kl_fail(err, KL_E_RATE_LIMIT,
-            "A user may have %u live readers at a server (durable_streams.max_user_readers)",
+            "a user can have at most %u live readers per server (durable_streams.max_user_readers)",
             kl_durable_options(engine_of(r))->max_user_readers);
     }
     struct counted *c = h2o_mem_alloc_shared(&r->req->pool, sizeof *c, uncount_reader);

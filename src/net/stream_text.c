@@ -26,7 +26,7 @@ enum kl_rc kl_net__stream_path(struct kl_net__request *r, struct kl_slice given,
     }
     if (!ok) {
         return kl_fail(err, KL_E_INVALID_INPUT,
-            "The path of a stream is /v1/streams/ and 1 to %d bytes of UTF-8 without control characters",
+            "a stream path must be /v1/streams/ followed by 1 to %d bytes of UTF-8 without control characters",
             KL_DURABLE_PATH_MAX);
     }
     *ret = kl_arena_dup(&r->arena, kl_buf_view(&path)).ptr;

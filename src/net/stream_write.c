@@ -35,7 +35,8 @@ static enum kl_rc read_text(
         is_plain = (given.ptr[i] >= ' ' && given.ptr[i] <= '~') || given.ptr[i] == '\t';
     }
     if (!is_plain) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "The header %s may have %zu characters of ASCII", lower_name, max);
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "header \"%s\" must consist of at most %zu ASCII characters", lower_name, max);
     }
     *ret = kl_arena_dup(&r->arena, given);
     return ret->ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
@@ -49,10 +50,12 @@ static enum kl_rc read_number(
     for (size_t i = 0; is_plain && i < text.len; i++) {
         is_plain = text.ptr[i] >= '0' && text.ptr[i] <= '9';
     }
-    return !text.ptr || (is_plain && kl_parse_u64(text, ret) && *ret <= max)
-               ? KL_OK
-               : kl_fail(err, KL_E_INVALID_INPUT, "The header %s must be a number from 0 to %llu, in plain digits",
-                     lower_name, (unsigned long long)max);
+    if (!text.ptr || (is_plain && kl_parse_u64(text, ret) && *ret <= max)) {
+        return KL_OK;
+    }
+    return kl_fail(err, KL_E_INVALID_INPUT,
+        "header \"%s\" must be an integer from 0 to %llu, without a sign or leading zeros", lower_name,
+        (unsigned long long)max);
 }
 
 /* Parses the Stream-TTL or Stream-Expires-At header of a new stream into `x`. */
@@ -66,11 +69,12 @@ static enum kl_rc read_lifetime(struct kl_net__request *r, struct kl_durable_wri
         return KL_OK;
     }
     if (x->ttl_s >= 0) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "A stream has Stream-TTL or Stream-Expires-At, not both");
+        return kl_fail(err, KL_E_INVALID_INPUT, "cannot specify both Stream-TTL and Stream-Expires-At");
     }
     if (at.len < 20 || at.ptr[4] != '-' || (at.ptr[10] | 32) != 't' ||
         kl_val_parse(KL_TYPE(DATETIME), at, &r->arena, &time, err) != KL_OK) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "Stream-Expires-At must be a time like 2030-01-31T12:00:00Z");
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "header Stream-Expires-At must be a timestamp such as 2030-01-31T12:00:00Z");
     }
     x->expires_us = KL_MAX(time.i, 1);
     return KL_OK;
@@ -81,14 +85,16 @@ static enum kl_rc read_fork(struct kl_net__request *r, struct kl_durable_write *
     const struct kl_slice source = kl_net__header(r, "stream-forked-from"),
                           base = kl_net__header(r, "stream-fork-offset");
     if (!source.ptr) {
-        return base.ptr || kl_net__header(r, "stream-fork-sub-offset").ptr
-                   ? kl_fail(err, KL_E_INVALID_INPUT, "The offset of a fork needs Stream-Forked-From")
-                   : KL_OK;
+        if (base.ptr || kl_net__header(r, "stream-fork-sub-offset").ptr) {
+            return kl_fail(err, KL_E_INVALID_INPUT, "a fork offset requires the header Stream-Forked-From");
+        }
+        return KL_OK;
     }
     KL_TRY(kl_net__stream_path(r, source, &x->source, err));
     x->has_base = base.ptr != NULL;
     if (x->has_base && !kl_slice_eq_str(base, "-1") && !kl_durable_offset_parse(base, &x->base)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "Stream-Fork-Offset must be an offset that the source has answered");
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "header Stream-Fork-Offset must be an offset returned by the source stream");
     }
     return read_number(r, "stream-fork-sub-offset", UINT32_MAX, &x->sub_offset, err);
 }
@@ -104,16 +110,17 @@ static enum kl_rc read_append(struct kl_net__request *r, struct kl_durable_write
     KL_TRY(read_number(r, "producer-seq", PRODUCER_NUMBER_MAX, &p->seq, err));
     int given = (p->id.len > 0) + (p->epoch != UINT64_MAX) + (p->seq != UINT64_MAX);
     if (given != 3 && (given > 0 || kl_net__header(r, "producer-id").ptr)) {
-        return kl_fail(
-            err, KL_E_INVALID_INPUT, "Producer-Id, Producer-Epoch and Producer-Seq come together, none empty");
+        return kl_fail(err, KL_E_INVALID_INPUT,
+            "headers Producer-Id, Producer-Epoch and Producer-Seq must be sent together and must not be empty");
     }
     if (x->body.len == 0 && !x->close) {
         return kl_fail(
-            err, KL_E_INVALID_INPUT, "An append needs a body. To close the stream, send Stream-Closed: true");
+            err, KL_E_INVALID_INPUT, "an append requires a body; to close the stream, send Stream-Closed: true");
     }
-    return x->body.len > 0 && !x->content_type[0]
-               ? kl_fail(err, KL_E_INVALID_INPUT, "An append needs the Content-Type of its stream")
-               : KL_OK;
+    if (x->body.len > 0 && !x->content_type[0]) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "an append requires the Content-Type of its stream");
+    }
+    return KL_OK;
 }
 
 /* Reads the body and the headers of a write into `x`, according to x->kind. */
@@ -126,7 +133,7 @@ static enum kl_rc read_request(struct kl_net__request *r, struct kl_durable_writ
     KL_TRY(kl_net__body(r, r->loop->net->o.max_body_bytes, &x->body, err));
     if (x->body.len > most) {
         x->refusal = KL_DURABLE_TOO_LARGE;
-        return kl_fail(err, KL_E_DECLINED, "An append may have %llu bytes (durable_streams.max_append_bytes)",
+        return kl_fail(err, KL_E_DECLINED, "append exceeds the limit of %llu bytes (durable_streams.max_append_bytes)",
             (unsigned long long)most);
     }
     r->kept = x->body = kl_net__own_body(r, x->body);
@@ -270,7 +277,7 @@ static void on_row_written(struct kl_exec *x) {
     } else {
         w->x.err = x->err;
         if (kl_rc_http_status(x->rc) < 500) {
-            kl_err_prefix(&w->x.err, "The stream stays open, since its row cannot be written");
+            kl_err_prefix(&w->x.err, "could not write the target row, so the stream remains open");
         }
         end_write(w, x->rc);
     }
@@ -300,10 +307,12 @@ static void on_written(struct kl_durable_write *x) {
     struct kl_net__stream_write *w = KL_CONTAINER_OF(x, struct kl_net__stream_write, x);
     struct kl_net__request *r = w->r;
     bool needs_row = x->rc == KL_E_DECLINED && x->refusal == KL_DURABLE_NEEDS_ROW;
-    enum kl_rc rc = !needs_row ? x->rc
-                    : w->attempts++ < CLOSE_ATTEMPTS
-                        ? kl_durable_row_find(r->loop->net->o.engine, x, &r->arena, &w->row)
-                        : kl_fail(&x->err, KL_E_DECLINED, "The stream stays open: others keep appending to it");
+    enum kl_rc rc = x->rc;
+    if (needs_row && w->attempts++ < CLOSE_ATTEMPTS) {
+        rc = kl_durable_row_find(r->loop->net->o.engine, x, &r->arena, &w->row);
+    } else if (needs_row) {
+        rc = kl_fail(&x->err, KL_E_DECLINED, "could not close the stream because of concurrent appends");
+    }
     if (!needs_row || rc != KL_OK) {
         end_write(w, rc);
         return;
@@ -319,7 +328,7 @@ static void on_described(struct kl_exec *x) {
         return;
     }
     w->x.err = x->err;
-    kl_err_prefix(&w->x.err, "No stream can go into this row");
+    kl_err_prefix(&w->x.err, "cannot stream into this row");
     end_write(w, x->rc);
 }
 

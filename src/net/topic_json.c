@@ -23,8 +23,10 @@ enum kl_rc kl_net__put_topic_message(
                                       .user = m->user,
                                       .op = kl_slice_str(op),
                                       .delivery_count = m->deliveries});
-    return out->failed ? kl_fail(err, KL_E_TOO_LARGE, "the messages are larger than an answer can be; ask for fewer")
-                       : KL_OK;
+    if (out->failed) {
+        return kl_fail(err, KL_E_TOO_LARGE, "the messages exceed the maximum response size; request fewer messages");
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl_net__read_topic_start(struct kl_slice json, struct kl_topic_request *x, struct kl_err *err) {

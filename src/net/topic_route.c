@@ -146,7 +146,7 @@ static enum kl_rc read_consume(struct kl_net__request *r, struct kl_topic_reques
     bool whose = x->group.len > 0 || (x->group.ptr == NULL && x->partition >= 0); /* an empty group name is an error */
     if (!whose || x->limit == 0 || x->limit > KL_CONSUME_MAX) {
         return kl_fail(err, KL_E_INVALID_INPUT,
-            !whose ? "Invalid JSON payload: give \"group_id\", or \"partition_id\" to look without a group"
+            !whose ? "Invalid JSON payload: specify \"group_id\", or \"partition_id\" to read without a group"
                    : "Invalid JSON payload: \"limit\" must be a number from 1 to 1000");
     }
     KL_TRY(kl_net__read_topic_start(m.start, x, err));
@@ -167,11 +167,13 @@ static enum kl_rc read_ack(struct kl_net__request *r, struct kl_topic_request *x
     x->group = m.group_id;
     x->consumer = m.consumer_id;
     x->upto = m.upto_offset.given;
-    x->partition = m.partition_id.given ? (int)KL_MIN(m.partition_id.value, INT32_MAX) : x->upto ? -1 : 0;
+    int default_partition = x->upto ? -1 : 0;
+    x->partition = m.partition_id.given ? (int)KL_MIN(m.partition_id.value, INT32_MAX) : default_partition;
     x->offset = (uint64_t)(x->upto ? m.upto_offset.value : m.offset.value);
-    return m.upto_offset.given != m.offset.given
-               ? KL_OK
-               : kl_fail(err, KL_E_INVALID_INPUT, "Invalid JSON payload: give either \"upto_offset\" or \"offset\"");
+    if (m.upto_offset.given == m.offset.given) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "Invalid JSON payload: specify either \"upto_offset\" or \"offset\"");
+    }
+    return KL_OK;
 }
 
 static enum kl_rc read_nack(struct kl_net__request *r, struct kl_topic_request *x, struct kl_err *err) {

@@ -245,7 +245,7 @@ enum kl_rc kl_net__transports_new(struct kl_net__loop *l, struct kl_err *err) {
             close(all->epoll);
         }
         free(all);
-        return kl_fail(err, KL_E_NOMEM, "no resources left for a network loop");
+        return kl_fail(err, KL_E_NOMEM, "not enough resources to create an event loop");
     }
     all->poll.data = all;
     uv_poll_start(&all->poll, UV_READABLE, on_events);

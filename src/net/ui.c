@@ -141,13 +141,13 @@ void kl_net__ui(struct kl_net__request *r) {
     const struct kl_net__ui *ui = &r->loop->net->ui;
     add_headers(r);
     if (!r->loop->net->o.ui) {
-        kl_net__respond_error(r, 404, "not_found", "The user interface is turned off: see server.ui");
+        kl_net__respond_error(r, 404, "not_found", "the user interface is disabled (server.ui)");
         return;
     }
     if (ui->n_files == 0) {
         kl_net__respond_error(r, 501, "not_implemented",
-            "This server was built without its user interface. `make build` builds it with the server where Node is "
-            "installed; server.ui_path serves one that was built elsewhere");
+            "this server was built without its user interface; rebuild it with `make build` where Node is installed, "
+            "or set server.ui_path to a user interface that was built elsewhere");
         return;
     }
     if (r->path.len < strlen(HOME)) {
@@ -159,6 +159,6 @@ void kl_net__ui(struct kl_net__request *r) {
     if (file) {
         send_file(r, file);
     } else if (!redirect_moved(r, path)) {
-        kl_net__respond_error(r, 404, "not_found", "The user interface has no such file");
+        kl_net__respond_error(r, 404, "not_found", "file not found in the user interface");
     }
 }

@@ -37,7 +37,7 @@ static enum kl_rc compress_file(const char *path, struct kl_slice bytes, struct 
     bool ok = !out->failed && deflate(&z, Z_FINISH) == Z_STREAM_END;
     out->len = z.total_out;
     deflateEnd(&z);
-    return ok ? KL_OK : kl_fail(err, KL_E_NOMEM, "%s cannot be compressed", path);
+    return ok ? KL_OK : kl_fail(err, KL_E_NOMEM, "could not compress file \"%s\"", path);
 }
 
 static enum kl_rc read_whole(const char *path, size_t size, struct kl_buf *out, struct kl_err *err) {
@@ -47,7 +47,7 @@ static enum kl_rc read_whole(const char *path, size_t size, struct kl_buf *out, 
     if (f) {
         fclose(f);
     }
-    return out->len == size ? KL_OK : kl_fail(err, KL_E_IO, "cannot read %s", path);
+    return out->len == size ? KL_OK : kl_fail(err, KL_E_IO, "could not read file \"%s\"", path);
 }
 
 /* Reads and compresses the file `name` under `root`, and appends it to the UI's files with its content type and
@@ -56,7 +56,9 @@ static enum kl_rc add_file(struct kl_net__ui *ui, const char *root, const char *
     struct kl_buf bytes = {0}, gzip = {0}, path = {0}, tag = {0};
     kl_buf_printf(&path, "%s/%s", root, name);
     enum kl_rc rc = size > FILE_BYTES_MAX || ui->n_files == FILES_MAX
-                        ? kl_fail(err, KL_E_INVALID_INPUT, "%s: at most %d files of 16 MB", path.data, FILES_MAX)
+                        ? kl_fail(err, KL_E_INVALID_INPUT,
+                              "could not load \"%s\": the user interface is limited to %d files of at most 16 MB each",
+                              path.data, FILES_MAX)
                         : read_whole(path.data, size, &bytes, err);
     rc = rc == KL_OK ? compress_file(path.data, kl_buf_view(&bytes), &gzip, err) : rc;
     if (rc == KL_OK) {
@@ -85,7 +87,7 @@ static enum kl_rc read_folder(
     struct kl_buf path = {0};
     kl_buf_printf(&path, "%s/%s", root, below);
     DIR *dir = depth < DEPTH_MAX ? opendir(path.data) : NULL;
-    enum kl_rc rc = dir ? KL_OK : kl_fail(err, KL_E_IO, "server.ui_path: cannot read the folder %s", path.data);
+    enum kl_rc rc = dir ? KL_OK : kl_fail(err, KL_E_IO, "server.ui_path: could not read directory \"%s\"", path.data);
     struct dirent *e;
     while (rc == KL_OK && (e = readdir(dir)) != NULL) {
         struct kl_buf name = {0};

@@ -69,10 +69,13 @@ static enum kl_rc begin_text(struct kl_net__upload *u, struct kl_err *err) {
         u->place = NULL;
     }
     if (u->place && u->place->ptr) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "Invalid multipart payload: two parts are named %.*s", KL_FMT(u->name));
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "invalid multipart payload: two parts are named \"%.*s\"", KL_FMT(u->name));
     }
-    return u->n_parts++ < PARTS_MAX ? KL_OK
-                                    : kl_fail(err, KL_E_INVALID_INPUT, "Invalid multipart payload: too many parts");
+    if (u->n_parts++ >= PARTS_MAX) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "invalid multipart payload: too many parts");
+    }
+    return KL_OK;
 }
 
 static enum kl_rc begin_part(void *ctx, const struct kl_multipart_head *h, struct kl_err *err) {
@@ -83,7 +86,7 @@ static enum kl_rc begin_part(void *ctx, const struct kl_multipart_head *h, struc
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     if (!kl_utf8_valid(u->name)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "Invalid multipart payload: not valid UTF-8");
+        return kl_fail(err, KL_E_INVALID_INPUT, "invalid multipart payload: not valid UTF-8");
     }
     return h->file ? begin_file(u, h, err) : begin_text(u, err);
 }
@@ -93,8 +96,7 @@ static enum kl_rc begin_part(void *ctx, const struct kl_multipart_head *h, struc
 static enum kl_rc check_disk(struct kl_net__upload *u, size_t bytes, struct kl_err *err) {
     if (!kl_charge_add(&u->staged, bytes)) {
         return kl_fail(err, KL_E_FILE_QUOTA,
-            "The files that user '%.*s' is uploading are larger than the user's files may be together "
-            "(files.user_bytes)",
+            "the files that user \"%.*s\" is uploading exceed the per-user file quota (files.user_bytes)",
             KL_FMT(u->r->session.user));
     }
     return kl_store_check_files(u->r->loop->net->o.store, err);
@@ -115,9 +117,11 @@ static enum kl_rc add_bytes(void *ctx, struct kl_slice bytes, struct kl_err *err
     if (u->text.failed && u->r->charge.refused > 0) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
-    return u->text.failed ? kl_fail(err, KL_E_INVALID_INPUT, "The part %.*s is longer than %zu bytes", KL_FMT(u->name),
-                                u->r->loop->net->o.max_body_bytes)
-                          : KL_OK;
+    if (u->text.failed) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "part \"%.*s\" exceeds the limit of %zu bytes", KL_FMT(u->name),
+            u->r->loop->net->o.max_body_bytes);
+    }
+    return KL_OK;
 }
 
 static enum kl_rc end_file(struct kl_net__upload *u, struct kl_err *err) {
@@ -141,7 +145,7 @@ static enum kl_rc end_part(void *ctx, struct kl_err *err) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     if (!kl_utf8_valid(copy)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "Invalid multipart payload: not valid UTF-8");
+        return kl_fail(err, KL_E_INVALID_INPUT, "invalid multipart payload: not valid UTF-8");
     }
     *u->place = copy;
     return KL_OK;

@@ -157,7 +157,7 @@ static void begin(struct kl_net__upstream *u) {
 static void on_late(struct kl_task *t) {
     struct kl_net__upstream *u = H2O_STRUCT_FROM_MEMBER(struct kl_net__upstream, late.task, t);
     struct kl_err err = {0};
-    kl_fail(&err, KL_E_TIMEOUT, "%s does not answer", u->url.authority);
+    kl_fail(&err, KL_E_TIMEOUT, "timed out connecting to %s", u->url.authority);
     fail(u, KL_E_TIMEOUT, &err);
 }
 
@@ -175,7 +175,7 @@ static void on_ready(h2o_socket_t *sock, const char *problem) {
     struct kl_net__upstream *u = sock->data;
     struct kl_err err = {0};
     if (problem) {
-        kl_fail(&err, KL_E_IO, "no secure connection to %s: %s", u->url.authority, problem);
+        kl_fail(&err, KL_E_IO, "could not establish a TLS connection to %s: %s", u->url.authority, problem);
         fail(u, KL_E_IO, &err);
         return;
     }

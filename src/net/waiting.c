@@ -76,7 +76,7 @@ static void watch_held(struct kl_net__loop *l, int64_t now) {
 static void cut_off(struct kl_net__request *r) {
     int fd = fd_of(r);
     const struct linger at_once = {.l_onoff = 1};
-    kl_log_info("net", "request %s: its client takes nothing of the answer and is cut off", r->id);
+    kl_log_info("net", "request %s: disconnecting a client that is not reading the response", r->id);
     (void)setsockopt(fd, SOL_SOCKET, SO_LINGER, &at_once, sizeof at_once);
     (void)shutdown(fd, SHUT_RDWR);
     kl_net__list_del(&r->sending);

@@ -25,10 +25,10 @@ static void respond_page(struct kl_net__request *r) {
     }
     const struct kl_net__page_part parts[] = {{"version", KL_S(KL_VERSION)}, {"address", kl_net__own_address(r)},
         {"token", kl_buf_view(&token)},
-        {"who", r->local ? KL_S("On this machine it connects as root, without a password.")
-                         : KL_S("It asks for your name and your password.")},
-        {"token_from", r->local ? KL_S("On this machine root's token lies in a file, new at each start.")
-                                : KL_S("With a token from POST /v1/api/auth/login.")}};
+        {"who", r->local ? KL_S("On this machine, the CLI connects as root without a password.")
+                         : KL_S("The CLI prompts for your user name and password.")},
+        {"token_from", r->local ? KL_S("On this machine, the root token is in a file that is rewritten at each start.")
+                                : KL_S("Get a token from POST /v1/api/auth/login.")}};
     kl_net__respond_page(r, 200, &(struct kl_net__page){kl_net__welcome_page, parts, KL_LEN(parts), false});
     kl_buf_deinit(&token);
 }

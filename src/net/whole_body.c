@@ -74,7 +74,7 @@ static void refuse_body(struct kl_net__request *r, enum kl_rc rc) {
     } else if (r->whole.failed && r->charge.refused == 0) {
         kl_msg_put_error_response(
             &r->out, &(struct kl_msg_error_response){.error = KL_S("BODY_TOO_LARGE"),
-                         .message = KL_S("The request's body is too large."),
+                         .message = KL_S("request body is too large"),
                          .max_bytes = (int64_t)r->whole.limit,
                          .size_bytes = (int64_t)KL_MIN(kl_net__conn_of(r)->body.left, (uint64_t)INT64_MAX)});
         kl_net__respond_json(r, 413);

@@ -15,7 +15,7 @@
 
 #include <stdlib.h>
 
-_Static_assert(sizeof(struct kl_net__ws) <= 128, "there are many, and most of them are idle");
+_Static_assert(sizeof(struct kl_net__ws) <= 128, "keep struct kl_net__ws small: a server has many idle connections");
 
 #define ANONYMOUS_BYTES ((size_t)16 << 10) /* maximum message size before authentication */
 
@@ -114,10 +114,10 @@ static void on_event(struct kl_net__ws *ws, const struct kl_ws_parser *parser, e
         kl_net__ws_take(ws, payload, message_limit(ws));
         break;
     case KL_WS_ON_BINARY:
-        kl_net__ws_error(ws, KL_S("protocol"), "UNSUPPORTED_DATA", "Binary messages are not supported; send JSON text");
+        kl_net__ws_error(ws, KL_S("protocol"), "UNSUPPORTED_DATA", "binary messages are not supported; send JSON text");
         break;
     case KL_WS_ON_TOO_LARGE:
-        kl_net__ws_error(ws, KL_S("protocol"), "MESSAGE_TOO_LARGE", "The message is larger than the server accepts");
+        kl_net__ws_error(ws, KL_S("protocol"), "MESSAGE_TOO_LARGE", "message exceeds the maximum size");
         break;
     case KL_WS_ON_PING:
         kl_net__ws_put(ws, KL_WS_PONG, payload);
@@ -212,7 +212,7 @@ static const struct kl_net__transport_ops transport_ops = {.input = on_input, .w
 static void on_frames_ready(void *ctx) {
     struct kl_net__ws *ws = ctx;
     if (ws->client && kl_live_client_overrun(ws->client)) {
-        kl_net__ws_close(ws, 1008, "More was asked for than is read");
+        kl_net__ws_close(ws, 1008, "the client is not reading the data that it requested");
     }
     kl_net__ws_settle(ws);
 }
@@ -351,14 +351,14 @@ static const char *handshake_problem(const struct kl_net__request *r, char accep
     const h2o_req_t *req = r->req;
     *status = 400;
     if (req->version < 0x101 || !h2o_memis(req->method.base, req->method.len, H2O_STRLIT("GET"))) {
-        return "A WebSocket begins with GET and HTTP/1.1";
+        return "a WebSocket handshake requires GET and HTTP/1.1";
     }
     if (req->input.authority.base == r->loop->net->host->authority.hostport.base) {
-        return "Host is missing"; /* h2o substitutes its configured host if the header is missing */
+        return "the Host header is missing"; /* h2o substitutes its configured host if the header is missing */
     }
     if (!kl_header_has_token(kl_slice(req->upgrade.base, req->upgrade.len), "websocket")) {
         *status = 426;
-        return "This path speaks WebSocket: send Upgrade: websocket and Connection: Upgrade";
+        return "this path requires a WebSocket upgrade; send Upgrade: websocket and Connection: Upgrade";
     }
     if (!kl_slice_eq_str(only(r, "sec-websocket-version"), "13")) {
         *status = 426;

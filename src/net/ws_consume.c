@@ -245,7 +245,7 @@ static void pay_for_message(struct kl_net__consumer *c) {
 void kl_net__ws_ack(struct kl_net__ws *ws, struct kl_slice id, const struct kl_topic_request *request) {
     struct kl_net__consumer *c = find_consumer(ws, id);
     if (c == NULL) {
-        kl_live_client_error(ws->client, id, "NOT_FOUND", KL_S("There is no consumer with this id"));
+        kl_live_client_error(ws->client, id, "NOT_FOUND", KL_S("no consumer with this id exists"));
         return;
     }
     struct kl_slice value = request->value;
@@ -279,7 +279,7 @@ void kl_net__ws_consume(struct kl_net__ws *ws, struct kl_slice id, const struct 
     kl_net__ws_end_consumer(ws, id);
     if (!has_room_for_one(ws)) {
         kl_live_client_error(
-            ws->client, id, "SUBSCRIPTION_LIMIT_EXCEEDED", KL_S("Too many consumers on this connection"));
+            ws->client, id, "SUBSCRIPTION_LIMIT_EXCEEDED", KL_S("too many consumers on this connection"));
         return;
     }
     struct kl_net__consumer *c = kl_xcalloc(1, sizeof(*c));

@@ -107,7 +107,7 @@ static void await_introduction(struct kl_net__ws *ws, struct kl_slice token);
  * token is invalid, so it closes with 1013 and the client reconnects. */
 static void refuse_token(struct kl_net__ws *ws, struct kl_slice token, enum kl_rc rc, const struct kl_err *err) {
     if (rc == KL_E_TOKEN_EXPIRED) {
-        refuse(ws, "Token expired");
+        refuse(ws, "the token has expired");
     } else if (rc == KL_E_SCOPE) { /* the token belongs to an agent */
         refuse(ws, err->msg);
     } else if (!kl_oidc_is_foreign(ws->transport.loop->net->o.oidc, token)) {
@@ -115,7 +115,7 @@ static void refuse_token(struct kl_net__ws *ws, struct kl_slice token, enum kl_r
     } else if (rc == KL_E_INVALID_CREDENTIALS) {
         refuse(ws, err->msg);
     } else {
-        kl_net__ws_close(ws, 1013, "The token cannot be checked now");
+        kl_net__ws_close(ws, 1013, "could not verify the token; try again");
     }
 }
 
@@ -139,7 +139,7 @@ void kl_net__ws_authenticate(struct kl_net__ws *ws, struct kl_slice token) {
     if (kl_net__admit_auth(ws->transport.loop, &ws->ip, ws->local)) {
         take_token(ws, token, false);
     } else {
-        refuse(ws, "Too many authentication attempts. Please slow down.");
+        refuse(ws, "too many authentication attempts from this address");
     }
 }
 
@@ -163,7 +163,7 @@ static void follow_record(struct kl_net__ws *ws) {
 void kl_net__ws_recheck(struct kl_net__ws *ws) {
     if (kl_clock_wall_us() / 1000000 >= ws->login->expires_s) {
         kl_net__ws_drop_client(ws);
-        kl_net__ws_error(ws, KL_S("protocol"), "TOKEN_EXPIRED", "The token has expired");
+        kl_net__ws_error(ws, KL_S("protocol"), "TOKEN_EXPIRED", "the token has expired");
         kl_net__ws_close(ws, 1008, "Token expired");
         return;
     }
@@ -177,7 +177,7 @@ void kl_net__ws_recheck(struct kl_net__ws *ws) {
     case KL_GRANT_STALE:
         kl_net__ws_drop_client(ws);
         kl_net__ws_error(ws, KL_S("protocol"), "AUTH_REQUIRED",
-            "The user's role or password was changed; authenticate with a new token");
+            "the user's role or password was changed; authenticate with a new token");
         ws->since_s = kl_net__now_s(ws->transport.loop);
         kl_net__ws_schedule(ws);
         break;
@@ -195,7 +195,7 @@ static void on_authenticate(struct kl_net__ws *ws, const struct incoming *in) {
     struct kl_err err;
     read_message(in, kl_msg_shape_authenticate(), &m, &err);
     if (m.method.ptr && !kl_slice_eq(m.method, KL_S("jwt"))) {
-        refuse(ws, "Only the method jwt is supported");
+        refuse(ws, "only the authentication method \"jwt\" is supported");
         return;
     }
     if (!ws->login && m.protocol && m.protocol->compression.len > 0) {
@@ -220,7 +220,7 @@ static int64_t value_of(const struct kl_msg_whole *number) { return number->give
 /* Returns true if the connection is authenticated. Otherwise sends an error for the subscription `id`. */
 static bool is_authenticated(struct kl_net__ws *ws, struct kl_slice id) {
     if (!ws->client) {
-        kl_net__ws_error(ws, id, "AUTH_REQUIRED", "Authentication is required before subscribing");
+        kl_net__ws_error(ws, id, "AUTH_REQUIRED", "authentication is required before subscribing");
     }
     return ws->client;
 }
@@ -241,7 +241,7 @@ static void subscribe_one(struct kl_net__ws *ws, const struct kl_msg_subscriptio
     const struct kl_msg_subscribe_options *o = m->options ? m->options : &none;
     if (!kl_slice_trim(m->id).len || m->id.len > ID_MAX) {
         kl_net__ws_error(
-            ws, KL_S("invalid_subscription"), "INVALID_SUBSCRIPTION_ID", "The subscription id is blank or too long");
+            ws, KL_S("invalid_subscription"), "INVALID_SUBSCRIPTION_ID", "the subscription id is blank or too long");
         return;
     }
     if (!is_authenticated(ws, m->id)) {
@@ -359,7 +359,7 @@ static enum kl_rc read_consumer(
     const struct kl_msg_consumer *c = *ret_c = m.consume ? m.consume : &none;
     KL_TRY(rc);
     if (c->group_id.len == 0 || kl_slice_trim(c->id).len == 0) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "A consumer has an id and a group_id");
+        return kl_fail(err, KL_E_INVALID_INPUT, "a consumer requires an id and a group_id");
     }
     if (c->max_in_flight.given && (c->max_in_flight.value < 1 || c->max_in_flight.value > KL_CONSUME_MAX)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "max_in_flight must be a number from 1 to %d", KL_CONSUME_MAX);
@@ -392,8 +392,8 @@ static void on_ack(struct kl_net__ws *ws, const struct incoming *in) {
     struct kl_err err = {0};
     enum kl_rc rc = read_message(in, kl_msg_shape_ack(), &m, &err);
     if (rc != KL_OK || m.upto_offset.given == m.offset.given) {
-        kl_net__ws_error(
-            ws, KL_S("protocol"), "PROTOCOL", rc != KL_OK ? err.msg : "ack: give either \"upto_offset\" or \"offset\"");
+        kl_net__ws_error(ws, KL_S("protocol"), "PROTOCOL",
+            rc != KL_OK ? err.msg : "ack: specify either \"upto_offset\" or \"offset\"");
         return;
     }
     if (!is_authenticated(ws, m.id)) {
@@ -463,7 +463,7 @@ static void dispatch(struct kl_net__ws *ws, const struct incoming *in) {
             return;
         }
     }
-    kl_net__ws_error(ws, KL_S("protocol"), "PROTOCOL", "Unknown message type");
+    kl_net__ws_error(ws, KL_S("protocol"), "PROTOCOL", "unknown message type");
 }
 
 static bool over_rate(struct kl_net__ws *ws) {
@@ -478,12 +478,11 @@ static bool over_rate(struct kl_net__ws *ws) {
 
 static void take_message(struct kl_net__ws *ws, struct kl_slice text) {
     if (over_rate(ws)) {
-        kl_net__ws_error(
-            ws, KL_S("rate_limit"), "RATE_LIMIT_EXCEEDED", "Too many messages per second. Please slow down.");
+        kl_net__ws_error(ws, KL_S("rate_limit"), "RATE_LIMIT_EXCEEDED", "too many messages per second");
         return;
     }
     if (!kl_json_valid(text)) {
-        kl_net__ws_close(ws, 1011, "The message is not valid JSON");
+        kl_net__ws_close(ws, 1011, "the message is not valid JSON");
         return;
     }
     struct kl_arena arena;
@@ -613,10 +612,10 @@ void kl_net__ws_take(struct kl_net__ws *ws, struct kl_slice text, size_t limit) 
     } else if (q->texts.len + text.len <= QUEUED_MESSAGES * limit) {
         kl_buf_lstr(&q->texts, text);
     } else {
-        kl_net__ws_close(ws, 1013, "Too many messages wait for the cluster's leader or for a login");
+        kl_net__ws_close(ws, 1013, "too many messages are waiting for the cluster's leader or for a login");
     }
     if (q && q->texts.failed) {
-        kl_net__ws_close(ws, 1011, "Out of memory");
+        kl_net__ws_close(ws, 1011, "out of memory");
     }
 }
 

@@ -49,7 +49,7 @@ enum kl_rc kl_oidc__account_id(
 /* Rejects the account with a specific reason, which is safe to reveal because the client has presented a valid
  * token. */
 static enum kl_rc refuse(const struct kl_oidc_identity *who, const char *why, struct kl_err *err) {
-    return kl_fail(err, KL_E_INVALID_CREDENTIALS, "The account '%.*s' %s", KL_FMT(who->token.subject), why);
+    return kl_fail(err, KL_E_INVALID_CREDENTIALS, "account \"%.*s\" %s", KL_FMT(who->token.subject), why);
 }
 
 /* Returns the token's issue time in microseconds, or the current time if the token has no `iat`. */
@@ -62,7 +62,7 @@ enum kl_rc kl_oidc_account(
     struct kl_user user;
     enum kl_rc rc = kl_user_get(s, who->token.subject, arena, &user, err);
     if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? refuse(who, "does not exist: an administrator can make it", err) : rc;
+        return rc == KL_E_NOT_FOUND ? refuse(who, "does not exist and must be created by an administrator", err) : rc;
     }
     if (user.auth_type != KL_AUTH_OAUTH ||
         !kl_oidc__is_issuer(kl_json_text(user.auth_data, "issuer", arena), who->issuer)) {
@@ -76,9 +76,10 @@ enum kl_rc kl_oidc_account(
     who->token.role = user.role;
     who->token.epoch = user.token_epoch;
     const struct kl_grant grant = kl_grant_of(&who->token);
-    return kl_grant_check(t, s, user.id, &grant) != KL_GRANT_ENDED
-               ? KL_OK
-               : kl_fail(err, KL_E_INVALID_CREDENTIALS, "The token was logged out");
+    if (kl_grant_check(t, s, user.id, &grant) == KL_GRANT_ENDED) {
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token was logged out");
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl_oidc_new_account(

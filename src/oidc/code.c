@@ -21,11 +21,12 @@ static void put_field(struct kl_buf *out, const char *name, struct kl_slice valu
 
 static enum kl_rc find_endpoints(struct kl_oidc_job *job, struct kl_oidc__discovery *ret) {
     KL_TRY(kl_oidc__await_discovery(job->provider_, ret, &job->err));
-    return ret->authorization[0] && ret->token[0]
-               ? KL_OK
-               : kl_fail(&job->err, KL_E_INVALID_INPUT,
-                     "The provider %s has no page to log in at: give it an audience in place of its client_id",
-                     job->provider_->c.name);
+    if (!ret->authorization[0] || !ret->token[0]) {
+        return kl_fail(&job->err, KL_E_INVALID_INPUT,
+            "provider %s has no login page; configure it with an audience instead of a client_id",
+            job->provider_->c.name);
+    }
+    return KL_OK;
 }
 
 /* ---- login URL ---- */
@@ -35,7 +36,8 @@ static enum kl_rc write_address(struct kl_oidc_job *job) {
     struct kl_oidc__discovery d;
     struct kl_buf url = {0};
     if (job->challenge.len != CHALLENGE_TEXT) {
-        return kl_fail(&job->err, KL_E_INVALID_INPUT, "code_challenge is the SHA-256 of the verifier, in base64url");
+        return kl_fail(
+            &job->err, KL_E_INVALID_INPUT, "code_challenge must be the base64url-encoded SHA-256 of the verifier");
     }
     KL_TRY(find_endpoints(job, &d));
     kl_buf_printf(&url, "%s%cresponse_type=code", d.authorization, strchr(d.authorization, '?') ? '&' : '?');
@@ -94,10 +96,11 @@ static enum kl_rc post_code(
     kl_buf_deinit(&form);
     kl_buf_deinit(&basic);
     if (rc == KL_OK && *ret_status != 200 && *ret_status / 100 != 4) {
-        rc = kl_fail(&job->err, KL_E_IO, "the answer has status %d", *ret_status);
+        rc = kl_fail(&job->err, KL_E_IO, "the response has status %d", *ret_status);
     }
     if (rc != KL_OK) {
-        kl_log_warn("oidc", "provider %s: a code cannot be exchanged at %s: %s", p->c.name, d->token, job->err.msg);
+        kl_log_warn("oidc", "provider %s: could not exchange an authorization code at %s: %s", p->c.name, d->token,
+            job->err.msg);
     }
     return rc == KL_OK ? KL_OK : kl_oidc__unavailable(p, &job->err);
 }
@@ -110,7 +113,7 @@ static enum kl_rc take_id_token(struct kl_oidc_job *job, int status, struct kl_s
     }
     struct kl_slice code = kl_utf8_cut(kl_json_text(answer, "error", job->arena), SAID_MAX);
     struct kl_slice text = kl_utf8_cut(kl_json_text(answer, "error_description", job->arena), SAID_MAX);
-    return kl_fail(&job->err, KL_E_INVALID_CREDENTIALS, "The provider %s gave no ID token for the code%s%.*s%s%.*s",
+    return kl_fail(&job->err, KL_E_INVALID_CREDENTIALS, "provider %s returned no ID token for the code%s%.*s%s%.*s",
         job->provider_->c.name, code.len ? ": " : "", KL_FMT(code), text.len ? ", " : "", KL_FMT(text));
 }
 
@@ -132,9 +135,10 @@ static enum kl_rc check_id_token(struct kl_oidc_job *job) {
         .parties = {&p->c.client_id, kl_json_member(jwt.claims, KL_S("azp")).ptr != NULL}};
     kl_oidc__await_key(p, &jwt);
     KL_TRY(kl_oidc__verify(p, &jwt, &expected, job->arena, &job->who, &job->err));
-    return is_nonce_of(kl_json_member(jwt.claims, KL_S("nonce")), job->verifier)
-               ? KL_OK
-               : kl_fail(&job->err, KL_E_INVALID_CREDENTIALS, "The code is that of another login: begin again");
+    if (!is_nonce_of(kl_json_member(jwt.claims, KL_S("nonce")), job->verifier)) {
+        return kl_fail(&job->err, KL_E_INVALID_CREDENTIALS, "the code belongs to another login attempt; log in again");
+    }
+    return KL_OK;
 }
 
 /* Exchanges the authorization code for an ID token, verifies the token, and sets job->identity. */
@@ -143,13 +147,13 @@ static enum kl_rc exchange_code(struct kl_oidc_job *job) {
     struct kl_buf answer;
     int status = 0;
     if (job->verifier.len < CHALLENGE_TEXT) {
-        return kl_fail(&job->err, KL_E_INVALID_INPUT, "code_verifier has at least %d characters", CHALLENGE_TEXT);
+        return kl_fail(&job->err, KL_E_INVALID_INPUT, "code_verifier must have at least %d characters", CHALLENGE_TEXT);
     }
     KL_TRY(find_endpoints(job, &d));
     /* Never send one provider's code to another provider (the mix-up attack of RFC 9207). */
     if (job->issuer.len > 0 ? !kl_oidc__is_issuer(job->issuer, job->provider_->issuer) : d.sends_issuer) {
         return kl_fail(&job->err, KL_E_INVALID_CREDENTIALS,
-            "The code did not come from provider %s: \"iss\" of the redirect must be its issuer",
+            "the code did not come from provider %s: \"iss\" in the redirect must match the provider's issuer",
             job->provider_->c.name);
     }
     kl_buf_init(&answer, KL_OIDC__DOCUMENT_MAX);
@@ -182,8 +186,9 @@ static void post_job(struct kl_oidc *o, struct kl_oidc_job *job, void (*run)(str
             return;
         }
     }
-    kl_oidc__finish(job, kl_fail(&job->err, KL_E_INVALID_INPUT,
-                             "There is no provider '%.*s' with a client_id in oauth.providers", KL_FMT(job->provider)));
+    kl_oidc__finish(
+        job, kl_fail(&job->err, KL_E_INVALID_INPUT, "there is no provider \"%.*s\" with a client_id in oauth.providers",
+                 KL_FMT(job->provider)));
 }
 
 void kl_oidc_authorize(struct kl_oidc *o, struct kl_oidc_job *job) { post_job(o, job, run_authorize); }

@@ -36,7 +36,8 @@ static enum kl_rc read_url(struct kl_slice json, const char *name, struct kl_sli
         return KL_OK;
     }
     if (!kl_oidc__is_safe_url(url, issuer)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "its %s is no https:// address of another machine", name);
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "%s in the discovery document must be an https:// URL of a remote host", name);
     }
     memcpy(ret, url.ptr, url.len + 1);
     return KL_OK;
@@ -46,10 +47,11 @@ static enum kl_rc read_url(struct kl_slice json, const char *name, struct kl_sli
 static enum kl_rc read_document(struct kl_slice json, struct kl_slice issuer, struct kl_arena *arena,
     struct kl_oidc__discovery *d, struct kl_err *err) {
     if (!kl_json_is_document(json)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "the answer is no JSON object");
+        return kl_fail(err, KL_E_INVALID_INPUT, "the response is not a JSON object");
     }
     if (!kl_oidc__is_issuer(kl_json_text(json, "issuer", arena), issuer)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "it names another issuer: the setting must be its \"issuer\"");
+        return kl_fail(err, KL_E_INVALID_INPUT,
+            "the discovery document names another issuer; the configured issuer must match its \"issuer\"");
     }
     KL_TRY(read_url(json, "jwks_uri", issuer, arena, d->keys, err));
     KL_TRY(read_url(json, "authorization_endpoint", issuer, arena, d->authorization, err));
@@ -58,7 +60,7 @@ static enum kl_rc read_document(struct kl_slice json, struct kl_slice issuer, st
     d->secret_in_form = methods.ptr && !kl_json_has(methods, KL_S("client_secret_basic"));
     d->sends_issuer =
         kl_json_kind(kl_json_member(json, KL_S("authorization_response_iss_parameter_supported"))) == KL_JSON_TRUE;
-    return d->keys[0] ? KL_OK : kl_fail(err, KL_E_INVALID_INPUT, "it has no jwks_uri");
+    return d->keys[0] ? KL_OK : kl_fail(err, KL_E_INVALID_INPUT, "the discovery document has no jwks_uri");
 }
 
 enum kl_rc kl_oidc__discovery_parse(

@@ -29,7 +29,7 @@ static bool is_for_logins(struct kl_slice header, struct kl_slice claims, struct
 enum kl_rc kl_oidc__jwt_parse(
     struct kl_slice jwt, struct kl_arena *arena, struct kl_oidc__jwt *ret, struct kl_err *err) {
     if (jwt.len > KL_OIDC__TOKEN_MAX) {
-        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "The token is longer than %u bytes", KL_OIDC__TOKEN_MAX);
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token is longer than %u bytes", KL_OIDC__TOKEN_MAX);
     }
     const char *first = jwt.len > 0 ? memchr(jwt.ptr, '.', jwt.len) : NULL;
     const char *last = first ? memrchr(jwt.ptr, '.', jwt.len) : NULL;
@@ -44,11 +44,11 @@ enum kl_rc kl_oidc__jwt_parse(
     const struct kl_oidc__algorithm *algorithm = kl_oidc__algorithm(kl_json_member(header, KL_S("alg")));
     if (!algorithm || kl_json_member(header, KL_S("crit")).ptr) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS,
-            "A provider's token must be signed with RS256, PS256, ES256, one of their longer forms, or EdDSA, and have "
-            "no \"crit\"");
+            "a provider's token must be signed with RS256, PS256, ES256, one of their longer variants, or EdDSA, "
+            "and must not have a \"crit\" header");
     }
     if (!is_for_logins(header, claims, arena)) {
-        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "The token is neither an ID token nor an access token");
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token is neither an ID token nor an access token");
     }
     *ret = (struct kl_oidc__jwt){.algorithm = algorithm,
         .kid = kl_json_text(header, "kid", arena),

@@ -146,7 +146,7 @@ enum kl_rc kl_oidc__keys_parse(struct kl_slice json, struct kl_oidc__keys *ret, 
     struct kl_slice name, jwk;
     struct kl_arena arena;
     if (!kl_json_is_document(json) || !kl_json_walk(&walk, kl_json_member(json, KL_S("keys")), false)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "the answer is no JSON object with a list \"keys\"");
+        return kl_fail(err, KL_E_INVALID_INPUT, "the response is not a JSON object with a \"keys\" array");
     }
     kl_arena_init(&arena, 4 * KL_OIDC__DOCUMENT_MAX);
     *ret = (struct kl_oidc__keys){0};

@@ -28,9 +28,11 @@ static enum kl_rc get_document(
     int status;
     kl_buf_clear(out);
     KL_TRY(kl_web_fetch(p->oidc->web, &d, &status, out, err));
-    return status == 200 ? KL_OK
-                         : kl_fail(err, KL_E_IO, "the answer has status %d%s", status,
-                               status / 100 == 3 ? ", and redirects are not followed" : "");
+    if (status != 200) {
+        const char *note = status / 100 == 3 ? ", and redirects are not followed" : "";
+        return kl_fail(err, KL_E_IO, "the response has status %d%s", status, note);
+    }
+    return KL_OK;
 }
 
 static enum kl_rc fetch_discovery(struct kl_oidc__provider *p, int64_t deadline_ns, struct kl_buf *text,
@@ -69,10 +71,10 @@ static enum kl_rc fetch_documents(
 static void log_outcome(
     const struct kl_oidc__provider *p, enum kl_rc rc, const struct kl_oidc__keys *keys, const struct kl_err *err) {
     if (rc != KL_OK && rc != KL_E_CANCELLED && !p->failed) {
-        kl_log_warn(TARGET, "provider %s: its keys cannot be fetched: %s%s%s", p->c.name, err->msg,
-            err->hint[0] ? "; " : "", err->hint);
+        kl_log_warn(TARGET, "provider %s: could not fetch keys: %s%s%s", p->c.name, err->msg, err->hint[0] ? "; " : "",
+            err->hint);
     } else if (rc == KL_OK && keys->n == 0 && (!p->current || p->keys.n > 0)) {
-        kl_log_warn(TARGET, "provider %s has no public key that can be used: it may sign with a secret", p->c.name);
+        kl_log_warn(TARGET, "provider %s has no usable public key; it may sign tokens with a shared secret", p->c.name);
     } else if (rc == KL_OK && (!p->current || !kl_oidc__keys_include(&p->keys, keys))) {
         kl_log_info(TARGET, "provider %s has %zu key(s)", p->c.name, keys->n);
     }
@@ -121,7 +123,7 @@ static void fetch_on_demand(struct kl_oidc__provider *p) {
 
 enum kl_rc kl_oidc__unavailable(const struct kl_oidc__provider *p, struct kl_err *err) {
     return kl_fail(
-        err, KL_E_OVERLOADED, "The identity provider %s cannot be reached: the server's log says why", p->c.name);
+        err, KL_E_OVERLOADED, "identity provider %s cannot be reached; see the server log for details", p->c.name);
 }
 
 enum kl_rc kl_oidc__key_for(
@@ -134,8 +136,10 @@ enum kl_rc kl_oidc__key_for(
         *ret = key;
         return KL_OK;
     }
-    return current ? kl_fail(err, KL_E_INVALID_CREDENTIALS, "The token is signed with no key of provider %s", p->c.name)
-                   : kl_oidc__unavailable(p, err);
+    if (!current) {
+        return kl_oidc__unavailable(p, err);
+    }
+    return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token is not signed with any key of provider %s", p->c.name);
 }
 
 void kl_oidc__await_key(struct kl_oidc__provider *p, const struct kl_oidc__jwt *jwt) {
@@ -174,10 +178,11 @@ void kl_oidc__finish(struct kl_oidc_job *job, enum kl_rc rc) {
 
 void kl_oidc__finish_if_refused(struct kl_oidc_job *job, enum kl_rc posted) {
     if (posted == KL_E_SHUTTING_DOWN) {
-        kl_oidc__finish(job, kl_fail(&job->err, posted, "The server is shutting down"));
+        kl_oidc__finish(job, kl_fail(&job->err, posted, "the server is shutting down"));
     } else if (posted != KL_OK) {
-        kl_oidc__finish(job, kl_fail(&job->err, posted, "Too many logins wait for the identity provider %s: try again",
-                                 job->provider_->c.name));
+        kl_oidc__finish(
+            job, kl_fail(&job->err, posted, "too many logins are waiting for identity provider %s; try again later",
+                     job->provider_->c.name));
     }
 }
 
@@ -219,7 +224,7 @@ static enum kl_rc refuse_setting(
 
 /* Validates the settings of the provider at `index`, and checks that no earlier provider has the same issuer. */
 static enum kl_rc check_provider(const struct kl_oidc_options *o, size_t index, struct kl_err *err) {
-    static const char not_safe[] = "must be an https:// address; http:// will do for localhost alone";
+    static const char not_safe[] = "must be an https:// URL; http:// is allowed only for localhost";
     const struct kl_oidc_provider *c = &o->providers[index];
     struct kl_slice issuer = kl_oidc__trim_issuer(kl_slice_str(c->issuer));
     if (!kl_oidc__is_safe_url(issuer, issuer) || strchr(c->issuer, '?')) {
@@ -231,14 +236,15 @@ static enum kl_rc check_provider(const struct kl_oidc_options *o, size_t index, 
     }
     if (c->audience.count == 0 && !c->client_id[0]) {
         return refuse_setting(c, "audience",
-            "or client_id is needed: without one, the tokens of every other app would be good here", err);
+            "or client_id is required; otherwise, tokens issued for any other application would be accepted", err);
     }
     if (c->client_secret[0] && !c->client_id[0]) {
-        return refuse_setting(c, "client_secret", "needs a client_id", err);
+        return refuse_setting(c, "client_secret", "requires a client_id", err);
     }
     for (size_t i = 0; i < index; i++) {
         if (kl_oidc__is_issuer(kl_slice_str(o->providers[i].issuer), issuer)) {
-            return refuse_setting(c, "issuer", "is that of another provider: list all audiences in one of them", err);
+            return refuse_setting(
+                c, "issuer", "is already used by another provider; list all audiences under one provider", err);
         }
     }
     return KL_OK;
@@ -265,7 +271,7 @@ enum kl_rc kl_oidc_new(const struct kl_oidc_options *options, struct kl_oidc **r
         p->started = kl_thread_start(&p->thread, run_provider, p) == 0;
         if (!p->started) {
             kl_oidc_free(o);
-            return kl_fail(err, KL_E_INTERNAL, "the thread of an identity provider cannot be started");
+            return kl_fail(err, KL_E_INTERNAL, "could not start the thread for an identity provider");
         }
     }
     *ret = o;

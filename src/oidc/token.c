@@ -40,13 +40,14 @@ static enum kl_rc check_audience(const struct kl_oidc__provider *p, struct kl_sl
     }
     if (!names_one_of(claims, audience, expected->audience)) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS,
-            "The token is not meant for this server: compare its \"%s\" with oauth.providers.%s.audience", audience,
-            p->c.name);
+            "the token is not intended for this server: its \"%s\" does not match oauth.providers.%s.audience",
+            audience, p->c.name);
     }
     if (expected->parties.count > 0 && !names_one_of(claims, party, expected->parties)) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS,
-            "The token was given to another app: compare its \"%s\" with oauth.providers.%s.authorized_parties", party,
-            p->c.name);
+            "the token was issued to another application: its \"%s\" does not match "
+            "oauth.providers.%s.authorized_parties",
+            party, p->c.name);
     }
     return KL_OK;
 }
@@ -67,12 +68,13 @@ static enum kl_rc check_times(struct kl_slice claims, struct kl_token_claims *to
     token->issued_s = seconds_of(claims, "iat");
     token->expires_s = seconds_of(claims, "exp");
     if (token->expires_s <= 0 || token->issued_s < 0 || not_before < 0) {
-        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "The token needs an \"exp\", and its times must be numbers");
+        return kl_fail(
+            err, KL_E_INVALID_CREDENTIALS, "the token must have an \"exp\" claim, and its times must be numbers");
     }
     if (KL_MAX(token->issued_s, not_before) > now + LEEWAY_S) {
-        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "The token is not good yet: look at the server's clock");
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token is not valid yet; check the server's clock");
     }
-    return token->expires_s + LEEWAY_S < now ? kl_fail(err, KL_E_TOKEN_EXPIRED, "Token expired") : KL_OK;
+    return token->expires_s + LEEWAY_S < now ? kl_fail(err, KL_E_TOKEN_EXPIRED, "the token has expired") : KL_OK;
 }
 
 /* Returns the token's email address, or KL_SLICE_NONE if it is invalid or unverified. Some providers omit
@@ -129,14 +131,15 @@ enum kl_rc kl_oidc__verify(struct kl_oidc__provider *p, const struct kl_oidc__jw
     struct kl_err *err) {
     struct kl_oidc_identity who = {.issuer = p->issuer, .claims = jwt->claims};
     if (!kl_oidc__is_issuer(jwt->issuer, p->issuer)) {
-        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "The token is of another issuer");
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token comes from another issuer");
     }
     KL_TRY(check_signature(p, jwt, err));
     KL_TRY(check_audience(p, jwt->claims, expected, err));
     KL_TRY(check_times(jwt->claims, &who.token, err));
     who.subject = kl_json_text(jwt->claims, "sub", arena);
     if (who.subject.len == 0 || who.subject.len > SUBJECT_MAX) {
-        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "The token needs a \"sub\" of 1 to %d bytes", SUBJECT_MAX);
+        return kl_fail(
+            err, KL_E_INVALID_CREDENTIALS, "the token must have a \"sub\" claim of 1 to %d bytes", SUBJECT_MAX);
     }
     KL_TRY(kl_oidc__account_id(p->c.name, who.subject, arena, &who.token.subject, err));
     KL_TRY(normalize_email(&who, arena, err));
@@ -160,7 +163,7 @@ static enum kl_rc read_token(struct kl_oidc *o, struct kl_slice text, struct kl_
             return KL_OK;
         }
     }
-    return kl_fail(err, KL_E_INVALID_CREDENTIALS, "The token's \"iss\" is not the issuer of any of oauth.providers");
+    return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token's \"iss\" does not match any issuer in oauth.providers");
 }
 
 static enum kl_rc verify_bearer(struct kl_oidc__provider *p, const struct kl_oidc__jwt *jwt, struct kl_arena *arena,

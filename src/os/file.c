@@ -18,7 +18,7 @@
 static enum kl_rc io_failed(struct kl_err *err, const char *doing, const char *path) {
     int code = errno;
     enum kl_rc rc = code == ENOENT ? KL_E_NOT_FOUND : KL_E_IO;
-    return kl_fail(err, rc, "cannot %s %s: %s", doing, path, strerror(code));
+    return kl_fail(err, rc, "cannot %s \"%s\": %s", doing, path, strerror(code));
 }
 
 /* ---- reading ---- */
@@ -42,8 +42,8 @@ static enum kl_rc read_all(int fd, const char *path, size_t max, struct kl_buf *
         total += (size_t)n;
         kl_buf_append(out, step, total <= max ? (size_t)n : 0);
         if (total > max || out->failed) {
-            return kl_fail(
-                err, KL_E_TOO_LARGE, "%s is larger than %zu bytes", path, KL_MIN(max, out->limit ? out->limit : max));
+            return kl_fail(err, KL_E_TOO_LARGE, "file \"%s\" is larger than %zu bytes", path,
+                KL_MIN(max, out->limit ? out->limit : max));
         }
     }
 }
@@ -157,7 +157,7 @@ static enum kl_rc make_one(const char *path, unsigned mode, struct kl_err *err) 
         code = ENOTDIR;
     }
     errno = code;
-    return io_failed(err, "make folder", path);
+    return io_failed(err, "create directory", path);
 }
 
 enum kl_rc kl_dir_make(const char *path, unsigned mode, struct kl_err *err) {
@@ -214,7 +214,7 @@ enum kl_rc kl_file_lock(const char *path, int *ret_fd, struct kl_err *err) {
         *ret_fd = fd;
         return KL_OK;
     }
-    enum kl_rc result = errno == EWOULDBLOCK ? kl_fail(err, KL_E_EXISTS, "%s is locked by another process", path)
+    enum kl_rc result = errno == EWOULDBLOCK ? kl_fail(err, KL_E_EXISTS, "\"%s\" is locked by another process", path)
                                              : io_failed(err, "lock", path);
     close(fd);
     return result;

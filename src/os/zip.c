@@ -45,7 +45,7 @@ struct kl_zip {
 /* ---- file output ---- */
 
 static enum kl_rc io_failed(const struct kl_zip *z, struct kl_err *err) {
-    return kl_fail(err, KL_E_IO, "cannot write %s: %s", z->path, strerror(errno));
+    return kl_fail(err, KL_E_IO, "cannot write \"%s\": %s", z->path, strerror(errno));
 }
 
 static enum kl_rc put_at(struct kl_zip *z, uint64_t at, const void *bytes, size_t n, struct kl_err *err) {
@@ -199,8 +199,8 @@ static void put_end(const struct kl_zip *z, uint64_t size, struct kl_buf *b) {
 enum kl_rc kl_zip_begin(struct kl_zip *z, const char *name, bool deflate, struct kl_err *err) {
     KL_ASSERT(!z->open);
     if (strlen(name) > NAME_MAX_BYTES || z->n == ENTRIES_MAX) {
-        return kl_fail(err, KL_E_TOO_LARGE, "a zip archive holds %u files with names of %d bytes at most", ENTRIES_MAX,
-            NAME_MAX_BYTES);
+        return kl_fail(err, KL_E_TOO_LARGE, "a zip archive is limited to %u files with names of at most %d bytes",
+            ENTRIES_MAX, NAME_MAX_BYTES);
     }
     if (deflate &&
         deflateInit2(&z->deflate, Z_DEFAULT_COMPRESSION, Z_DEFLATED, -MAX_WBITS, 8, Z_DEFAULT_STRATEGY) != Z_OK) {
@@ -261,14 +261,14 @@ enum kl_rc kl_zip_add_file(struct kl_zip *z, const char *name, const char *path,
     ssize_t n = 0;
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     if (fd < 0) {
-        return kl_fail(err, KL_E_IO, "cannot open %s: %s", path, strerror(errno));
+        return kl_fail(err, KL_E_IO, "cannot open \"%s\": %s", path, strerror(errno));
     }
     enum kl_rc rc = kl_zip_begin(z, name, false, err);
     while (rc == KL_OK && ((n = read(fd, chunk, sizeof chunk)) > 0 || (n < 0 && errno == EINTR))) {
         rc = kl_zip_write(z, kl_slice(chunk, (size_t)KL_MAX(n, (ssize_t)0)), err);
     }
     if (rc == KL_OK && n < 0) {
-        rc = kl_fail(err, KL_E_IO, "cannot read %s: %s", path, strerror(errno));
+        rc = kl_fail(err, KL_E_IO, "cannot read \"%s\": %s", path, strerror(errno));
     }
     close(fd);
     return rc == KL_OK ? kl_zip_end(z, err) : rc;

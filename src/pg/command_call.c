@@ -104,9 +104,9 @@ bool kl_wire__is_call(struct kl_wire__words *w) {
 }
 
 static enum kl_rc refuse_form(struct kl_pg *s) {
-    kl_wire__fail(s, "0A000", "advisory lock functions and pg_notify must stand by themselves in a SELECT");
+    kl_wire__fail(s, "0A000", "advisory lock functions and pg_notify must be top-level items of a select list");
     kl_err_hint(kl_wire__err(s), "Write SELECT pg_try_advisory_lock($1). An argument may be any expression or a "
-                                 "subquery, and a FROM must give one row.");
+                                 "subquery, and a FROM clause must return exactly one row.");
     return s->rc;
 }
 
@@ -186,7 +186,8 @@ static enum kl_rc read_calls(struct kl_wire__words *w, struct kl_arena *arena, s
     }
     do {
         if (ret->n == CALLS_MAX) {
-            return kl_wire__fail(w->s, "54000", "a SELECT has at most %d such calls", CALLS_MAX);
+            return kl_wire__fail(w->s, "54000",
+                "a SELECT can contain at most %d calls of advisory lock functions and pg_notify", CALLS_MAX);
         }
         const struct function *f = ret->n < most ? take_function(w) : NULL;
         if (f == NULL) {

@@ -241,7 +241,9 @@ static enum kl_rc begin_fetched(struct kl_pg *s, struct kl_wire__portal *p, cons
             return kl_wire__fail(s, "0A000", KL_WIRE__COLUMNS_CHANGED);
         }
         if (from->binary != NULL && from->binary[i]) {
-            return kl_wire__fail(s, "0A000", "a portal that was bound with binary columns is read by Execute");
+            kl_wire__fail(s, "0A000", "cannot FETCH from a portal that was bound with binary result columns");
+            kl_err_hint(kl_wire__err(s), "Read the portal with the Execute message.");
+            return s->rc;
         }
     }
     return KL_OK;
@@ -260,7 +262,8 @@ static void copy_rows(struct kl_pg *s) {
         s->rc = kl_wire__put_fields(s, from, row, to->binary, &to->rows);
         kl_wire__finish(&to->rows, begun);
         if (to->rows.failed) {
-            kl_wire__fail(s, "54000", "these rows are more than there is memory for: fetch fewer at a time");
+            kl_wire__fail(s, "54000", "the fetched rows exceed the memory limit");
+            kl_err_hint(kl_wire__err(s), "Fetch fewer rows at a time.");
         }
         at += row.len;
         f->next += f->step;

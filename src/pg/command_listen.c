@@ -18,7 +18,7 @@ static enum kl_rc take_channel(struct kl_wire__words *w, struct kl_arena *arena,
         KL_TRY(kl_wire__keep_text(w->s, &both, arena, ret));
     }
     if (ret->len > CHANNEL_BYTES_MAX) {
-        return kl_wire__fail(w->s, "42622", "the name of a channel has at most %d bytes", CHANNEL_BYTES_MAX);
+        return kl_wire__fail(w->s, "42622", "channel name exceeds the limit of %d bytes", CHANNEL_BYTES_MAX);
     }
     return KL_OK;
 }
@@ -35,10 +35,11 @@ void kl_wire__run_listen(struct kl_wire__words *w, struct kl_wire__portal *p) {
         return;
     }
     if (listener != NULL) {
-        kl_wire__fail(
-            s, "55006", "channel \"%.*s\" brings the rows of another role: UNLISTEN it first", KL_FMT(*channel));
+        kl_wire__fail(s, "55006", "already listening on channel \"%.*s\" as another role", KL_FMT(*channel));
+        kl_err_hint(kl_wire__err(s), "Run UNLISTEN on the channel first.");
     } else if (s->channels.count == CHANNELS_MAX) {
-        kl_wire__fail(s, "54000", "a connection listens on at most %d channels: UNLISTEN some", CHANNELS_MAX);
+        kl_wire__fail(s, "54000", "a connection can listen on at most %d channels", CHANNELS_MAX);
+        kl_err_hint(kl_wire__err(s), "Run UNLISTEN on the channels that are no longer needed.");
     } else {
         kl_wire__listen(s, channel);
     }
@@ -60,7 +61,7 @@ void kl_wire__notify(struct kl_pg *s, struct kl_slice channel, struct kl_slice p
     if (dot == NULL) {
         kl_wire__fail(s, "42P01", "channel \"%.*s\" is not a topic", KL_FMT(kl_utf8_cut(channel, 100)));
         kl_err_hint(kl_wire__err(s), "NOTIFY publishes to a topic: CREATE TOPIC app.events; NOTIFY \"app.events\", "
-                                     "'hello'. A table tells those who LISTEN on it by itself.");
+                                     "'hello'. Listeners on a table are notified of its changes automatically.");
         return;
     }
     kl_buf_puts(&text, "PUBLISH TO ");

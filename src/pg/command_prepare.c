@@ -189,7 +189,7 @@ static enum kl_rc read_execute(struct kl_wire__words *w, struct kl_wire__portal 
         return s->rc;
     }
     if (st->text.command != NULL || st->text.sql.len == 0) {
-        return kl_wire__fail(s, "0A000", "EXECUTE runs queries, INSERT, UPDATE and DELETE");
+        return kl_wire__fail(s, "0A000", "EXECUTE supports only queries, INSERT, UPDATE and DELETE");
     }
     st->refs++;
     kl_wire__statement_unref(s->statement);

@@ -93,7 +93,9 @@ static enum kl_rc take_value(
     if (is_interval && !kl_wire__take(w, "hour to minute")) {
         kl_wire__take(w, "hour");
     }
-    return out->failed ? kl_wire__fail(w->s, "22023", "a setting has at most %d bytes", KL_SETTING_VALUE_MAX) : KL_OK;
+    return out->failed
+               ? kl_wire__fail(w->s, "22023", "setting value exceeds the limit of %d bytes", KL_SETTING_VALUE_MAX)
+               : KL_OK;
 }
 
 /* ---- SET and RESET ---- */
@@ -104,7 +106,7 @@ static void apply(struct kl_pg *s, struct kl_slice name, struct kl_slice value, 
     if (kl_slice_ieq_str(name, "session_authorization")) {
         if (value.ptr != NULL && !kl_slice_eq(value, s->who.user)) {
             kl_wire__fail(s, "42501", "permission denied to set session authorization");
-            kl_err_hint(kl_wire__err(s), "SET ROLE runs statements as another user.");
+            kl_err_hint(kl_wire__err(s), "Use SET ROLE to run statements as another user.");
             return;
         }
         name = KL_S("role");

@@ -181,7 +181,7 @@ static void run_on_savepoint(
     }
     s->savepoint = kl_sql__name(&name, &p->arena); /* normalize the name the same way as the engine */
     if (s->savepoint.ptr == NULL || s->savepoint.len > 255) {
-        kl_wire__fail(s, "42622", "the name of a savepoint has at most 255 bytes");
+        kl_wire__fail(s, "42622", "savepoint name exceeds the limit of 255 bytes");
         return;
     }
     kl_wire__then(s, next);

@@ -103,7 +103,7 @@ static enum kl_rc read_line(struct kl_pg *s, struct kl_wire__copy_in *c) {
     struct kl_copy_row row;
     KL_TRY(next_line(s, c, &row));
     if (row.fault != NULL) {
-        return kl_wire__fail(s, kl_utf8_valid(row.raw) ? "22P04" : "22021", "the row cannot be read: %s", row.fault);
+        return kl_wire__fail(s, kl_utf8_valid(row.raw) ? "22P04" : "22021", "invalid COPY row: %s", row.fault);
     }
     for (size_t i = 0; i < c->n_cols; i++) {
         const struct kl_copy_cell *cell = &row.cells[i];
@@ -126,7 +126,7 @@ static enum kl_rc need_more(struct kl_pg *s, const struct kl_wire__copy_in *c) {
         return bad_format(s, "unexpected EOF in COPY data");
     }
     if (c->in.len - c->in.at > KL_COPY_ROW_MAX) {
-        return kl_wire__fail(s, "54000", "a row of COPY has at most 16 MiB");
+        return kl_wire__fail(s, "54000", "COPY row exceeds the limit of 16 MiB");
     }
     return KL_E_AGAIN;
 }
@@ -229,8 +229,8 @@ static void inserted(struct kl_pg *s) {
     }
     if (s->rc == KL_E_TOO_LARGE && c->n_rows > 0) {
         kl_err_hint(kl_wire__err(s),
-            "A COPY is one transaction, which is kept in memory; %llu rows had fitted. Send "
-            "fewer in each, or use `kalam import`, which commits as it goes.",
+            "A COPY is one transaction, which is kept in memory; only %llu rows fit. Send fewer rows per COPY, or use "
+            "`kalam import`, which commits in batches.",
             (unsigned long long)c->n_rows);
     }
     c->n_rows += c->n_batch;

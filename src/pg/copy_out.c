@@ -180,7 +180,7 @@ static void begin_copy(struct kl_pg *s) {
     const struct kl_pg_result *r = &s->helper->result;
     bool binary = c->o->format == KL_WIRE__BINARY;
     if (s->rc == KL_E_TOO_LARGE && r->rows.failed) {
-        kl_err_hint(kl_wire__err(s), "Copy it in parts, by ranges of its key, or into a file with COPY .. TO STORAGE.");
+        kl_err_hint(kl_wire__err(s), "Copy the data in parts, by key range, or to a file with COPY ... TO STORAGE.");
     }
     if (s->rc == KL_OK && !r->has_rows) {
         kl_wire__fail(s, "0A000", "COPY query must have a RETURNING clause");

@@ -46,7 +46,7 @@ static enum kl_rc read_boolean(struct kl_pg *s, struct kl_slice value, bool *ret
             return KL_OK;
         }
     }
-    return kl_wire__fail(s, "42601", "the option requires a Boolean value");
+    return kl_wire__fail(s, "42601", "COPY option requires a Boolean value");
 }
 
 static enum kl_rc take_character(struct kl_wire__words *w, struct kl_arena *arena, const char *option, char *ret) {
@@ -170,13 +170,14 @@ static enum kl_rc check_options(struct kl_pg *s, struct kl_wire__copy *o) {
         option = "an ENCODING other than UTF8";
     }
     if (option != NULL) {
-        return kl_wire__fail(s, "0A000", "COPY %s does not take %s", o->is_from ? "FROM" : "TO", option);
+        return kl_wire__fail(s, "0A000", "COPY %s does not support %s", o->is_from ? "FROM" : "TO", option);
     }
     if (csv ? o->delimiter == o->quote : strchr("\\.abcdefghijklmnopqrstuvwxyz0123456789", o->delimiter) != NULL) {
         return kl_wire__fail(s, "22023", "COPY delimiter cannot be \"%c\"", o->delimiter);
     }
     if (strpbrk(o->null_text, (char[]){'\r', '\n', o->delimiter, csv ? o->quote : '\0', '\0'}) != NULL) {
-        return kl_wire__fail(s, "0A000", "COPY NULL must not have a line end, the delimiter or the quote");
+        return kl_wire__fail(
+            s, "0A000", "COPY NULL must not contain a line break, the delimiter or the quote character");
     }
     return KL_OK;
 }
@@ -198,7 +199,9 @@ static enum kl_rc take_options(struct kl_wire__words *w, struct kl_arena *arena,
         }
     }
     if (kl_wire__take(w, "where")) {
-        return kl_wire__fail(w->s, "0A000", "COPY with WHERE is not supported: send only the rows that are wanted");
+        kl_wire__fail(w->s, "0A000", "COPY with WHERE is not supported");
+        kl_err_hint(kl_wire__err(w->s), "Filter the rows before sending them.");
+        return w->s->rc;
     }
     KL_TRY(kl_wire__need_end(w));
     return check_options(w->s, o);
@@ -248,8 +251,9 @@ enum kl_rc kl_wire__read_copy(struct kl_wire__words *w, struct kl_arena *arena, 
     if (w->tok.kind != KL_TOK_STRING && !kl_wire__take(w, "program")) {
         return kl_wire__syntax_error(w);
     }
-    kl_wire__fail(w->s, "42501", "COPY has no access to files or programs of the server");
-    kl_err_hint(kl_wire__err(w->s), "Use FROM STDIN or TO STDOUT. psql's \\copy does so with a file of your own.");
+    kl_wire__fail(w->s, "42501", "COPY cannot access files or programs on the server");
+    kl_err_hint(
+        kl_wire__err(w->s), "Use FROM STDIN or TO STDOUT. psql's \\copy command uses them to copy a local file.");
     return w->s->rc;
 }
 
@@ -268,7 +272,8 @@ const bool *kl_wire__forced_columns(
     for (size_t n_names = 0; w.tok.kind != KL_TOK_END; kl_wire__take_sign(&w, ',')) {
         struct kl_slice name;
         if (++n_names > FORCED_MAX) {
-            kl_wire__fail(s, "54011", "a FORCE option of COPY names at most %d columns: * means all", FORCED_MAX);
+            kl_wire__fail(s, "54011", "a FORCE option of COPY can name at most %d columns", FORCED_MAX);
+            kl_err_hint(kl_wire__err(s), "Use * to select all columns.");
             return NULL;
         }
         if (kl_wire__take_name(&w, &s->portal->arena, &name) != KL_OK) {

@@ -186,7 +186,8 @@ static void start_rows(struct kl_pg *s) {
 void kl_wire__subscribe(struct kl_pg *s, struct kl_wire__portal *p) {
     struct kl_sink *sink = &p->result.sink;
     if (s->live != NULL) {
-        kl_wire__fail(s, "55006", "a connection has one SUBSCRIBE at a time: close its portal, or use LISTEN");
+        kl_wire__fail(s, "55006", "a connection can run only one SUBSCRIBE at a time");
+        kl_err_hint(kl_wire__err(s), "Close the portal of the other SUBSCRIBE, or use LISTEN.");
     } else if ((s->rc = sink->begin(sink, event_columns, KL_LEN(event_columns), kl_wire__err(s))) == KL_OK) {
         s->live = p;
         take_turn(s, start_rows);
@@ -233,7 +234,7 @@ static void put_notifications(struct kl_pg *s, struct kl_slice channel, struct k
     }
     while (kl_json_next(&walk, &key, &quoted)) {
         if (kl_json_unquote(quoted, &s->arena, &text, kl_wire__err(s)) != KL_OK) {
-            kl_pg_end(s, "53200", "out of memory: this user's connections hold more than their share");
+            kl_pg_end(s, "53200", "out of memory: this user's connections exceed their memory budget");
             return;
         }
         size_t at = begin_notification(s, channel);

@@ -358,7 +358,7 @@ bool kl_wire__has_stopped(struct kl_pg *s);
 
 /* ==== events.c: live queries and topics ==== */
 #define KL_WIRE__CHANNEL_HINT                                                                                          \
-    "A channel is a table, a query, or for service accounts a topic: LISTEN \"app.todos\", "                           \
+    "A channel must be a table, a query or, for service accounts, a topic: LISTEN \"app.todos\", "                     \
     "LISTEN \"SELECT * FROM app.todos WHERE done\"."
 /* Starts the SUBSCRIBE statement of portal `p`, which becomes s->live. */
 void kl_wire__subscribe(struct kl_pg *s, struct kl_wire__portal *p);

@@ -78,7 +78,8 @@ static void take_outcome(struct kl_pg *s) {
         break;
     case KL_PG_LOCK_DEADLOCK:
         kl_wire__fail(s, "40P01", "deadlock detected");
-        kl_err_hint(kl_wire__err(s), "Connections wait for each other's advisory locks: take them in one order.");
+        kl_err_hint(kl_wire__err(s),
+            "Connections are waiting for each other's advisory locks. Acquire the locks in a consistent order.");
         break;
     case KL_PG_LOCK_TIMEOUT:
         kl_wire__fail(s, "55P03", "canceling statement due to lock timeout");
@@ -90,7 +91,7 @@ static void take_outcome(struct kl_pg *s) {
         s->rc = kl_until_fail(KL_E_CANCELLED, kl_wire__err(s));
         break;
     case KL_PG_LOCK_NO_LEADER:
-        s->rc = kl_fail(kl_wire__err(s), KL_E_CLUSTER_UNAVAILABLE, "The cluster has no leader now: try again");
+        s->rc = kl_fail(kl_wire__err(s), KL_E_CLUSTER_UNAVAILABLE, "the cluster has no leader; try again");
         break;
     }
 }
@@ -102,7 +103,8 @@ void kl_wire__lock(struct kl_pg *s, struct kl_advisory_lock lock, bool waits, bo
     if (h != NULL) {
         count_hold(s, h, for_transaction);
     } else if (k->n == KL_ADVISORY_LOCKS_MAX) {
-        kl_wire__fail(s, "54000", "a connection holds at most %d advisory locks: release some", KL_ADVISORY_LOCKS_MAX);
+        kl_wire__fail(s, "54000", "a connection can hold at most %d advisory locks", KL_ADVISORY_LOCKS_MAX);
+        kl_err_hint(kl_wire__err(s), "Release the locks that are no longer needed.");
     } else {
         k->for_transaction = for_transaction;
         kl_wire__then(s, take_outcome);

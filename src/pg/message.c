@@ -79,7 +79,7 @@ static void put_report(struct kl_buf *out, char type, const char *severity, cons
     put_field(out, 'S', kl_slice_str(severity));
     put_field(out, 'V', kl_slice_str(severity));
     put_field(out, 'C', kl_slice_str(e->sqlstate));
-    put_field(out, 'M', e->message.len > 0 ? e->message : KL_S("the statement has failed"));
+    put_field(out, 'M', e->message.len > 0 ? e->message : KL_S("the statement failed"));
     put_field(out, 'D', e->detail);
     put_field(out, 'H', e->hint);
     if (e->position > 0) {

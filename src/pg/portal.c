@@ -20,14 +20,18 @@ static enum kl_rc check_new(struct kl_pg *s, const struct kl_map *all, struct kl
     const char *what = is_portal ? "portal" : "prepared statement";
     size_t most = is_portal ? PORTALS_MAX : STATEMENTS_MAX;
     if (name.len > NAME_BYTES_MAX) {
-        return kl_wire__fail(s, "42622", "the name of a %s has at most %d bytes", what, NAME_BYTES_MAX);
+        return kl_wire__fail(s, "42622", "%s name exceeds the limit of %d bytes", what, NAME_BYTES_MAX);
     }
     if (kl_map_get(all, name) != NULL) {
         return kl_wire__fail(
             s, is_portal ? "42P03" : "42P05", "%s \"%.*s\" already exists", is_portal ? "cursor" : what, KL_FMT(name));
     }
-    return all->count < most ? KL_OK
-                             : kl_wire__fail(s, "54000", "a connection has at most %zu %ss: close some", most, what);
+    if (all->count >= most) {
+        kl_wire__fail(s, "54000", "a connection can have at most %zu %ss", most, what);
+        kl_err_hint(kl_wire__err(s), "Close the ones that are no longer needed.");
+        return s->rc;
+    }
+    return KL_OK;
 }
 
 /* ---- statements ---- */

@@ -21,7 +21,7 @@ static enum kl_rc begin_rows(struct kl_sink *sink, const struct kl_sink_col *col
         copy = copy[i].name.ptr != NULL ? copy : NULL;
     }
     if (copy == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the result has more columns than can be sent");
+        return kl_fail(err, KL_E_TOO_LARGE, "the result has too many columns");
     }
     r->has_rows = true;
     r->cols = copy;
@@ -51,8 +51,8 @@ static enum kl_rc put_row(struct kl_sink *sink, const struct kl_val *vals, struc
     }
     kl_wire__finish(out, row);
     if (out->failed) {
-        kl_fail(err, KL_E_TOO_LARGE, "The result is larger than %zu bytes (limits.max_result_bytes)", out->limit);
-        kl_err_hint(err, "Read it in pages: WHERE id > $1 ORDER BY id LIMIT 10000.");
+        kl_fail(err, KL_E_TOO_LARGE, "the result exceeds the limit of %zu bytes (limits.max_result_bytes)", out->limit);
+        kl_err_hint(err, "Read the result in pages: WHERE id > $1 ORDER BY id LIMIT 10000.");
         return KL_E_TOO_LARGE;
     }
     if (r->x != NULL) {

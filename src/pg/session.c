@@ -107,7 +107,7 @@ void kl_pg_input(struct kl_pg *s, struct kl_slice bytes) {
     }
     kl_buf_slice(&s->in, bytes);
     if (s->in.failed) {
-        kl_pg_end(s, "53200", "out of memory: this user's connections hold more than their share");
+        kl_pg_end(s, "53200", "out of memory: this user's connections exceed their memory budget");
     }
 }
 
@@ -175,7 +175,8 @@ static void dispatch(struct kl_pg *s, char type, struct kl_reader *body) {
     } else if (type == 'Q') {
         kl_wire__query(s, body);
     } else if (type == 'F') {
-        kl_wire__fail(s, "0A000", "the FunctionCall message is not supported: call the function with SELECT");
+        kl_wire__fail(s, "0A000", "the FunctionCall message is not supported");
+        kl_err_hint(kl_wire__err(s), "Call the function with SELECT.");
         kl_wire__report_error(s);
         kl_wire__ready(s);
     } else {
@@ -193,7 +194,7 @@ static bool check_head(struct kl_pg *s, char type, uint32_t length) {
     if (s->phase != KL_WIRE__START && (type == '\0' || strchr(types, type) == NULL)) {
         snprintf(message, sizeof message, "invalid frontend message type %d", (unsigned char)type);
     } else if (length < (s->phase == KL_WIRE__START ? 8u : 4u) || length > most) {
-        snprintf(message, sizeof message, "invalid message length %u: a message has at most %zu bytes%s", length, most,
+        snprintf(message, sizeof message, "invalid message length %u: the limit is %zu bytes%s", length, most,
             s->phase == KL_WIRE__READY ? " (rate_limit.request_body_limit_bytes)" : "");
     } else {
         return true;

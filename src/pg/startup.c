@@ -106,10 +106,11 @@ static void take_startup(struct kl_pg *s, uint32_t version, struct kl_slice mess
         kl_pg_end(s, "28000", "no user name specified in startup packet");
     } else if (!kl_slice_eq_str(replication, "0") && !kl_slice_eq_str(replication, "false") &&
                !kl_slice_eq_str(replication, "off") && !kl_slice_eq_str(replication, "no")) {
-        kl_pg_end(s, "0A000", "PostgreSQL's replication is not supported: a topic carries the changes of a table");
+        kl_pg_end(s, "0A000", "PostgreSQL replication is not supported; use a topic to receive the changes of a table");
     } else if (kl_slice_eq_str(program, "pg_dump") || kl_slice_eq_str(program, "pg_dumpall")) {
         kl_pg_end(s, "0A000",
-            "pg_dump would miss the rows of other users: kalam dump --postgres writes a dump that PostgreSQL loads");
+            "pg_dump is not supported because it would miss the rows of other users; use kalam dump --postgres to "
+            "write a dump that PostgreSQL can load");
     } else {
         s->connection.database =
             kl_utf8_cut(s->connection.database.len > 0 ? s->connection.database : u->login.user, 63);
@@ -126,7 +127,7 @@ static void take_startup(struct kl_pg *s, uint32_t version, struct kl_slice mess
 static void take_encryption_request(struct kl_pg *s, bool tls) {
     bool *asked = tls ? &s->startup->asked_tls : &s->startup->asked_gss;
     if (*asked || s->in_at < s->in.len || s->out_at < s->out.len) {
-        kl_pg_end(s, "08P01", "received unexpected data with a request for encryption");
+        kl_pg_end(s, "08P01", "received unexpected data with an encryption request");
     } else if (tls && s->o.ops->start_tls(s->o.ctx)) {
         s->startup->asked_gss = true;
     } else {
@@ -262,7 +263,7 @@ static void take_scram_final(struct kl_pg *s, struct kl_slice final) {
         return;
     }
     if (!kl_slice_starts_with(final, u->expected)) {
-        kl_pg_end(s, "28000", "SCRAM nonce or channel binding does not match: does a proxy on the way end TLS?");
+        kl_pg_end(s, "28000", "SCRAM nonce or channel binding does not match; check whether a proxy terminates TLS");
         return;
     }
     kl_buf_slice(&all, u->exchange);
@@ -309,7 +310,7 @@ static void set_at_start(struct kl_pg *s, struct kl_slice name, struct kl_slice 
     char message[sizeof err->msg + sizeof err->hint + 40];
     if (kl_settings_set(s->connection.settings, name, value, KL_SETTING_START, err) != KL_OK &&
         (*warnings)++ < WARNINGS_MAX) {
-        snprintf(message, sizeof message, "%s: it is left as it is. %s", err->msg, err->hint);
+        snprintf(message, sizeof message, "%s: the setting is left unchanged. %s", err->msg, err->hint);
         kl_pg_warn(s, "01000", message);
     }
 }

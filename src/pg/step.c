@@ -41,7 +41,7 @@ enum kl_rc kl_wire__fail(struct kl_pg *s, const char *sqlstate, const char *fmt,
 
 enum kl_rc kl_wire__no_memory(struct kl_pg *s) {
     if (s->charge.refused == 0) {
-        return kl_wire__fail(s, "54000", "the message is larger than its memory");
+        return kl_wire__fail(s, "54000", "request exceeds its memory limit");
     }
     s->rc = kl_charge_error(&s->charge, kl_wire__err(s));
     s->sqlstate = "53200";

@@ -43,7 +43,7 @@ enum kl_rc kl_pg_type_of_oid(uint32_t oid, struct kl_type *ret, struct kl_err *e
         }
     }
     kl_fail(err, KL_E_NOT_FOUND, "type with OID %u does not exist", oid);
-    kl_err_hint(err, "Send the parameter as text and name no type: the statement decides then.");
+    kl_err_hint(err, "Send the parameter as text without a type OID, so that its type is inferred from the statement.");
     return KL_E_NOT_FOUND;
 }
 
@@ -313,7 +313,7 @@ static enum kl_rc read_elements(
         return bad_binary(pg, err);
     }
     if (dimensions > 1) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "an array of arrays is not supported as a parameter");
+        return kl_fail(err, KL_E_UNSUPPORTED, "multidimensional arrays are not supported as parameters");
     }
     kl_buf_putc(text, '{');
     for (uint32_t i = 0; i < n && !r->failed; i++) {
@@ -344,7 +344,8 @@ static enum kl_rc read_binary_array(
     enum kl_rc rc = read_elements(pg, &r, arena, &text, err);
     *ret = rc == KL_OK && !text.failed ? kl_arena_dup(arena, kl_buf_view(&text)) : KL_SLICE_NONE;
     kl_buf_deinit(&text);
-    return rc != KL_OK || ret->ptr != NULL ? rc : kl_fail(err, KL_E_TOO_LARGE, "the array is larger than its memory");
+    return rc != KL_OK || ret->ptr != NULL ? rc
+                                           : kl_fail(err, KL_E_TOO_LARGE, "array parameter exceeds the memory limit");
 }
 
 enum kl_rc kl_pg_read_value(struct kl_type t, bool binary, struct kl_slice bytes, struct kl_arena *arena,

@@ -39,11 +39,12 @@ static enum kl_rc read_peers(
     for (char *save, *item = strtok_r(texts->data, ";", &save); item != NULL; item = strtok_r(NULL, ";", &save)) {
         kl_autofree char *given = kl_xstrdup(item);
         if (*ret_n == PEERS_MAX) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "cluster.peers names more than %d servers", PEERS_MAX);
+            return kl_fail(err, KL_E_INVALID_INPUT, "cluster.peers lists more than %d servers", PEERS_MAX);
         }
         if (!read_peer(item, &peers[*ret_n])) {
             return kl_fail(err, KL_E_INVALID_INPUT,
-                "cluster.peers: %s is no server: write id@host:port@url, as in 2@10.0.0.2:9188@http://10.0.0.2:8080",
+                "cluster.peers: invalid entry \"%s\": expected id@host:port@url, such as "
+                "2@10.0.0.2:9188@http://10.0.0.2:8080",
                 given);
         }
         /* Skip this node's entry; config_shared.c has already taken its addresses from it. */
@@ -65,11 +66,12 @@ enum kl_rc kl_server_check_peers(const struct kl_config *c, struct kl_err *err) 
     KL_TRY(rc);
     if (c->auth_jwt_secret[0] == '\0') {
         return kl_fail(err, KL_E_INVALID_INPUT,
-            "the servers of a cluster need the same auth.jwt_secret: take the output of `openssl rand -hex 32`");
+            "all servers of a cluster need the same auth.jwt_secret; generate one with `openssl rand -hex 32`");
     }
     if (c->cluster_election_timeout_ms <= c->cluster_heartbeat_interval_ms) {
         return kl_fail(err, KL_E_INVALID_INPUT,
-            "cluster.election_timeout_ms must be longer than cluster.heartbeat_interval_ms, best by five times");
+            "cluster.election_timeout_ms must be greater than cluster.heartbeat_interval_ms, ideally five times as "
+            "long");
     }
     if (c->storage_durability != KL_CONFIG_DURABILITY_SYNC) {
         return kl_fail(err, KL_E_INVALID_INPUT, "storage.durability must be sync in a cluster");
@@ -85,7 +87,7 @@ static bool has(const struct kl_config *c, const char *name) {
 static enum kl_rc remove_old(const struct kl_config *c, const char *name, struct kl_err *err) {
     kl_autofree char *path = kl_xprintf("%s/%s", c->storage_data_path, name);
     if (kl_dir_remove(path) != KL_OK) {
-        return kl_fail(err, KL_E_IO, "cannot remove %s, which is of an earlier store", path);
+        return kl_fail(err, KL_E_IO, "cannot remove %s, which belongs to a previous store", path);
     }
     return KL_OK;
 }
@@ -135,7 +137,7 @@ enum kl_rc kl_server_check_store(const struct kl_server *s, struct kl_err *err) 
     }
     if (!kl_server_is_clustered(s->config) && (rc == KL_OK || has(s->config, "raft/base"))) {
         return kl_fail(err, KL_E_INVALID_INPUT,
-            "the data directory %s is that of a cluster's server: set cluster.peers as it was",
+            "the data directory %s belongs to a cluster node; restore the previous value of cluster.peers",
             s->config->storage_data_path);
     }
     return KL_OK;
@@ -219,7 +221,7 @@ enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err) {
     enum kl_rc rc = read_peers(c, &texts, peers, &o.n_peers, err);
     if (rc == KL_OK && o.n_peers == 1) {
         kl_log_warn(
-            "cluster", "cluster.peers makes a cluster of two servers, which stops when either fails: take three");
+            "cluster", "cluster.peers defines a cluster of two servers, which stops if either one fails; use three");
     }
     rc = rc == KL_OK ? kl_engine_join(s->engine, &o, err) : rc;
     kl_buf_deinit(&texts);
@@ -232,7 +234,7 @@ void kl_server_hand_over(struct kl_server *s) {
     uint16_t leader;
     kl_engine_share_streams(s->engine);
     if (c != NULL && kl_cluster_hand_over(c, 0, &leader, &err) == KL_E_TIMEOUT) {
-        kl_log_warn("cluster", "this server stops while it leads: %s", err.msg);
+        kl_log_warn("cluster", "stopping without having transferred leadership: %s", err.msg);
     }
 }
 
@@ -242,7 +244,7 @@ static void put_write_time(struct kl_slice entry, struct kl_buf *out) {
     struct kl_entry e;
     struct kl_err err;
     if (entry.len > 0 && kl_entry_open(entry, &e, &err) == KL_OK && kl_entry_section(&e, &err) == KL_OK) {
-        kl_buf_puts(out, ", and its last write is of ");
+        kl_buf_puts(out, ", and its last write was at ");
         kl_rfc3339(out, e.time_us);
     }
 }
@@ -250,11 +252,11 @@ static void put_write_time(struct kl_slice entry, struct kl_buf *out) {
 static void print_recovered(const struct kl_config *c, const struct kl_recovered *r) {
     struct kl_buf time = {0};
     put_write_time(kl_buf_view(&r->last_write), &time);
-    printf("Node %d is the only server of the cluster \"%s\" now, in its incarnation %u.\n"
+    printf("Node %d is now the only server of cluster \"%s\", with incarnation %u.\n"
            "Its log ends at term %llu, index %llu%.*s.\n"
-           "Whatever the others acknowledged after that is lost, and so are files that had not come here yet.\n"
-           "Start this server as usual. Then start the others with empty data directories: they join by themselves.\n"
-           "Do not start them with their old data: two that cannot reach this server would be a second cluster.\n",
+           "Writes that other servers acknowledged after that are lost, as are files not yet copied to this server.\n"
+           "Start this server as usual. Then start the others with empty data directories; they join automatically.\n"
+           "Do not start them with their old data: two that cannot reach this server would form a second cluster.\n",
         (int)c->cluster_node_id, c->cluster_cluster_id, r->incarnation, (unsigned long long)r->last.term,
         (unsigned long long)r->last.index, KL_FMT(kl_buf_view(&time)));
     kl_buf_deinit(&time);
@@ -272,8 +274,8 @@ enum kl_rc kl_server_recover_cluster(const struct kl_config *c, struct kl_err *e
         .secret = kl_slice_str(c->auth_jwt_secret),
         .previous_secret = kl_slice_str(c->auth_jwt_previous_secret)};
     if (!kl_server_is_clustered(c)) {
-        return kl_fail(
-            err, KL_E_INVALID_INPUT, "cluster.peers is empty: give the configuration that the server runs with");
+        return kl_fail(err, KL_E_INVALID_INPUT,
+            "cluster.peers is empty; use the configuration that the server normally runs with");
     }
     KL_TRY(kl_server_check_peers(c, err));
     enum kl_rc rc = read_peers(c, &texts, peers, &o.n_peers, err);

@@ -137,7 +137,7 @@ static void warn_if_readable(struct kl_config_loader *l) {
         has_secret = has_secret || c->providers[i].client_secret[0] != '\0';
     }
     if (has_secret && stat(c->file, &st) == 0 && (st.st_mode & S_IROTH) != 0) {
-        kl_config__warn(l, "%s holds a secret and every user can read it: chmod 600", c->file);
+        kl_config__warn(l, "%s contains a secret and is readable by all users; restrict it with chmod 600", c->file);
     }
 }
 
@@ -184,7 +184,7 @@ static enum kl_rc load_variable(struct kl_config_loader *l, const char *entry, b
     }
     const char *nearest = kl_config__nearest_env(name);
     if (nearest != NULL) {
-        kl_config__warn(l, "%.*s is no variable of this server; did you mean %s?", KL_FMT(name), nearest);
+        kl_config__warn(l, "unknown environment variable %.*s; did you mean %s?", KL_FMT(name), nearest);
     }
     return KL_OK;
 }

@@ -4,24 +4,24 @@
 static const char usage[] = "Usage: kalamdb-server [--config FILE] [--data DIR] [--listen HOST:PORT]\n"
                             "       kalamdb-server FILE\n"
                             "\n"
-                            "  --config FILE       read this TOML file; else ./server.toml or ./config.toml, else\n"
-                            "                      server.toml beside the executable, else defaults only\n"
+                            "  --config FILE       read this TOML file (default: ./server.toml, ./config.toml, or\n"
+                            "                      server.toml in the executable's directory, if one exists)\n"
                             "  --data DIR          data directory (storage.data_path)\n"
-                            "  --listen HOST:PORT  address to listen on (server.host, server.port); port 0 picks a\n"
-                            "                      free one; an IPv6 host in brackets\n"
-                            "  --check             look at everything in the data directory, which no server may have\n"
-                            "                      open, say what does not fit together and exit: 0 when all is well\n"
+                            "  --listen HOST:PORT  address to listen on (server.host, server.port); port 0 selects\n"
+                            "                      a free port; put an IPv6 address in brackets\n"
+                            "  --check             check the data directory of a stopped server for consistency,\n"
+                            "                      print any problems, and exit with status 0 if there are none\n"
                             "  --verify-backup DIR\n"
-                            "                      read a backup as a restore would, say what is in it and exit: 0\n"
-                            "                      when it is whole and can be restored\n"
-                            "  --cluster-recover   when most servers of a cluster are lost for good, and all are\n"
-                            "                      stopped: make this one the only server, say what may be lost\n"
-                            "                      and exit\n"
+                            "                      read a backup as a restore would, print its contents, and exit\n"
+                            "                      with status 0 if it is complete and can be restored\n"
+                            "  --cluster-recover   make this server the only node of its cluster, print what may\n"
+                            "                      be lost, and exit; use it only if most servers are permanently\n"
+                            "                      lost, and stop all servers first\n"
                             "  --version           print the version and exit\n"
-                            "  --help              print this and exit\n"
+                            "  --help              print this help and exit\n"
                             "\n"
-                            "The command line wins over the environment, the environment over the file. With no\n"
-                            "configuration the server listens on 127.0.0.1:8080 and keeps its data in ./data.\n";
+                            "The command line overrides the environment, which overrides the file. Without any\n"
+                            "configuration, the server listens on 127.0.0.1:8080 and stores its data in ./data.\n";
 
 struct option {
     const char *name;
@@ -93,7 +93,7 @@ static void help_ignored_variables(struct kl_buf *out) {
 #define KL_CONFIG_IGNORED(key, env, why) env,
 #include "../../api/config.def"
     };
-    kl_buf_puts(out, "Accepted with a warning, since they mean nothing here:\n");
+    kl_buf_puts(out, "These variables have no effect, and only produce a warning:\n");
     for (size_t i = 0; i < KL_LEN(names); i++) {
         if (names[i][0] != '\0') {
             kl_buf_printf(out, "  %s\n", names[i]);
@@ -105,17 +105,16 @@ void kl_config_help(struct kl_buf *out) {
     size_t count;
     const struct kl_config_key *keys = kl_config_keys(&count);
     kl_buf_puts(out, usage);
-    kl_buf_puts(out, "\nEnvironment (each sets the key beside it; an empty one is not set):\n");
+    kl_buf_puts(out, "\nEnvironment variables and the keys that they set (an empty variable is ignored):\n");
     for (size_t i = 0; i < count; i++) {
         help_variable(out, keys[i].env, keys[i].key);
     }
 #define KL_CONFIG_ALIAS(key, env, target) help_variable(out, env, target);
 #include "../../api/config.def"
-#define KL_CONFIG_REFUSED(key, env, why) help_variable(out, env, "refused: " why);
+#define KL_CONFIG_REFUSED(key, env, why) help_variable(out, env, "not allowed: " why);
 #include "../../api/config.def"
     help_ignored_variables(out);
-    kl_buf_puts(out, "\nKeys of the file, with their defaults (docs/server.toml.example says what "
-                     "they mean):\n");
+    kl_buf_puts(out, "\nKeys of the configuration file and their defaults (see docs/server.toml.example):\n");
     for (size_t i = 0; i < count; i++) {
         kl_buf_printf(out, "  %-48s %s\n", keys[i].key, keys[i].def[0] != '\0' ? keys[i].def : "\"\"");
     }

@@ -62,7 +62,7 @@ static enum kl_rc check_origins(struct kl_config_loader *l) {
     bool any = origins->count == 0 || list_has(origins, "*");
     if (c->security_cors_allow_credentials && any) {
         return FAIL(
-            l, security_cors_allow_credentials, "true", "needs security.cors.allowed_origins to name the origins");
+            l, security_cors_allow_credentials, "true", "requires an explicit list in security.cors.allowed_origins");
     }
     return KL_OK;
 }
@@ -90,8 +90,8 @@ static enum kl_rc check_tokens(struct kl_config_loader *l) {
         const struct kl_config_list *list = (const void *)((const char *)l->config + key->offset);
         for (size_t j = 0; j < list->count; j++) {
             if (!is_token(list->items[j])) {
-                return kl_config__fail(
-                    l, key, list->items[j], &l->origins[places[i]], "must be names as they stand in a HTTP header");
+                return kl_config__fail(l, key, list->items[j], &l->origins[places[i]],
+                    "must contain only valid HTTP method or header names");
             }
         }
     }
@@ -158,15 +158,16 @@ static enum kl_rc check_secret(struct kl_config_loader *l) {
     bool reachable = far || c->server_public_origin[0] != '\0';
     if (reachable && previous[0] != '\0' && (is_placeholder(previous) || strlen(previous) < MIN_SECRET)) {
         return FAIL(l, auth_jwt_previous_secret, NULL,
-            "is short or well known, so anybody could sign tokens with it: leave it out, and everybody logs in again");
+            "is short or well known, so anyone could sign tokens with it; remove it, and users will have to log in "
+            "again");
     }
     /* if none is set, a strong secret is generated and stored in the data directory */
     weak = weak && secret[0] != '\0';
     if (weak && reachable) {
         return FAIL(l, auth_jwt_secret, NULL,
-            "%s needs a secret of at least %d bytes that is no well-known placeholder: leave it out, and one is made, "
-            "or take the output of `openssl rand -hex 32`",
-            far ? "a server.host beyond loopback" : "server.public_origin", MIN_SECRET);
+            "%s requires a secret of at least %d bytes that is not a well-known placeholder; omit it to have one "
+            "generated, or use the output of `openssl rand -hex 32`",
+            far ? "a non-loopback server.host" : "server.public_origin", MIN_SECRET);
     }
     if (weak) {
         kl_config__warn(l, "auth.jwt_secret is short or well known: other users of this machine can forge tokens");
@@ -194,7 +195,7 @@ static enum kl_rc check_host(struct kl_config_loader *l) {
 static enum kl_rc check_numbers(struct kl_config_loader *l) {
     struct kl_config *c = l->config;
     if (c->performance_max_connections > MAX_CONNECTIONS) { /* existing configuration files contain larger values */
-        kl_config__warn(l, "performance.max_connections = %lld is taken as %d",
+        kl_config__warn(l, "performance.max_connections = %lld is reduced to %d",
             (long long)c->performance_max_connections, MAX_CONNECTIONS);
         c->performance_max_connections = MAX_CONNECTIONS;
     }
@@ -218,19 +219,19 @@ static enum kl_rc check_numbers(struct kl_config_loader *l) {
 enum kl_rc kl_config__check(struct kl_config_loader *l) {
     KL_TRY(check_host(l));
     if (l->config->storage_data_path[0] == '\0') {
-        return FAIL(l, storage_data_path, NULL, "must name a folder");
+        return FAIL(l, storage_data_path, NULL, "must name a directory");
     }
     const char *secret = l->config->storage_credentials_secret;
     if (secret[0] != '\0' && strlen(secret) < MIN_SECRET) {
         return FAIL(l, storage_credentials_secret, NULL,
-            "must have at least %d bytes: take the output of `openssl rand -hex 32`", MIN_SECRET);
+            "must have at least %d bytes; generate one with `openssl rand -hex 32`", MIN_SECRET);
     }
     KL_TRY(check_numbers(l));
     KL_TRY(check_origins(l));
     KL_TRY(check_tokens(l));
     KL_TRY(check_proxies(l));
     if (l->config->logging_format == KL_CONFIG_LOG_PRETTY) {
-        kl_config__warn(l, "logging.format = pretty means compact here");
+        kl_config__warn(l, "logging.format = pretty is treated as compact");
     }
     return check_secret(l);
 }

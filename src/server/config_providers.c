@@ -59,8 +59,8 @@ static enum kl_rc find_provider(
     const char *kept = fits ? kl_arena_dup(&c->arena, name).ptr : NULL;
     if (!kept) {
         return kl_config__fail(l, &(struct kl_config_key){.key = "oauth.providers"}, NULL, origin,
-            "there can be %d, each with a name of 1 to %d small letters, digits, '_' and '-'", KL_CONFIG_PROVIDERS_MAX,
-            NAME_BYTES);
+            "at most %d providers are allowed, each named with 1 to %d lowercase letters, digits, '_' or '-'",
+            KL_CONFIG_PROVIDERS_MAX, NAME_BYTES);
     }
     c->providers[c->n_providers++].name = kept;
     for (size_t i = *ret * KL_LEN(provider_keys); kl_config_provider_key(c, i, text, &key); i++) {

@@ -34,7 +34,7 @@ static enum kl_rc make_secret(const char *path, struct kl_err *err) {
         unlink(fresh);
     }
     explicit_bzero(text, sizeof(text));
-    return ok ? KL_OK : kl_fail(err, KL_E_IO, "auth.jwt_secret_file: %s cannot be made: %s", path, strerror(error));
+    return ok ? KL_OK : kl_fail(err, KL_E_IO, "auth.jwt_secret_file: %s cannot be created: %s", path, strerror(error));
 }
 
 enum kl_rc kl_config__read_secret(struct kl_config_loader *l) {
@@ -59,8 +59,8 @@ enum kl_rc kl_config__read_secret(struct kl_config_loader *l) {
     struct kl_slice secret = kl_slice_trim(kl_slice(text, (size_t)n));
     if (secret.len == 0 || n == sizeof(text) - 1) {
         return kl_fail(l->err, KL_E_INVALID_INPUT,
-            "auth.jwt_secret_file: %s must have a secret of at most %d bytes: remove it, and one is made", path,
-            FILE_MAX - 2);
+            "auth.jwt_secret_file: %s must contain a secret of at most %d bytes; remove the file to have one generated",
+            path, FILE_MAX - 2);
     }
     text[secret.ptr + secret.len - text] = '\0';
     const struct kl_config_origin origin = {.name = "auth.jwt_secret_file"};

@@ -63,7 +63,7 @@ static enum kl_rc check_text(struct kl_config_loader *l, const struct kl_config_
     }
     for (size_t i = 0; i < text.len; i++) {
         if ((unsigned char)text.ptr[i] < 0x20 || text.ptr[i] == 0x7F) {
-            return kl_config__fail(l, key, NULL, origin, "must not hold control characters");
+            return kl_config__fail(l, key, NULL, origin, "must not contain control characters");
         }
     }
     return kl_utf8_valid(text) ? KL_OK : kl_config__fail(l, key, NULL, origin, "must be valid UTF-8");
@@ -151,7 +151,7 @@ static enum kl_rc set_list_toml(struct kl_config_loader *l, const struct kl_conf
     KL_TRY(new_list(l, key, origin, &list));
     for (size_t i = 0; i < array->n_items; i++) {
         if (kl_slice_trim(array->items[i]).len == 0) {
-            return kl_config__fail(l, key, NULL, origin, "must be an array of strings that are not empty");
+            return kl_config__fail(l, key, NULL, origin, "must be an array of nonempty strings");
         }
         KL_TRY(add_item(l, key, array->items[i], origin, &list));
     }
@@ -177,8 +177,8 @@ static enum kl_rc set_text(struct kl_config_loader *l, const struct kl_config_ke
     case KL_CONFIG_TYPE_INT:
         if (!kl_parse_i64(kl_slice_str(text), &number)) {
             KL_TRY(check_text(l, key, kl_slice_str(text), origin));
-            return kl_config__fail(l, key, text, origin, "must be a whole number from %lld to %lld",
-                (long long)key->min, (long long)key->max);
+            return kl_config__fail(
+                l, key, text, origin, "must be an integer from %lld to %lld", (long long)key->min, (long long)key->max);
         }
         return set_int(l, key, number, text, origin);
     case KL_CONFIG_TYPE_BOOL:

@@ -27,7 +27,7 @@ void kl_server_notify(const char *state) {
         ssize_t sent = sendto(fd, state, strlen(state), MSG_NOSIGNAL, (const struct sockaddr *)&to,
             (socklen_t)(offsetof(struct sockaddr_un, sun_path) + len));
         if (sent < 0) {
-            kl_log_warn("server", "the service manager does not take the notice %s: %s", state, strerror(errno));
+            kl_log_warn("server", "cannot send %s to the service manager: %s", state, strerror(errno));
         }
         close(fd);
     }

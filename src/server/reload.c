@@ -97,12 +97,12 @@ static void log_changes(const struct kl_server *s, const struct kl_config *new) 
                 kl_log_info(TARGET, "%s is now \"%.*s\"", keys[i].key, KL_FMT(kl_buf_view(&value)));
             }
         } else if (!is_same(&keys[i], s->config, new, &value)) {
-            kl_log_warn(TARGET, "%s has changed: that takes effect at the next start", keys[i].key);
+            kl_log_warn(TARGET, "%s has changed; the new value takes effect at the next start", keys[i].key);
         }
         kl_buf_deinit(&value);
     }
     if (!has_same_providers(s->config, new)) {
-        kl_log_warn(TARGET, "oauth.providers has changed: that takes effect at the next start");
+        kl_log_warn(TARGET, "oauth.providers has changed; the new value takes effect at the next start");
     }
 }
 
@@ -120,10 +120,10 @@ void kl_server_reload(struct kl_server *s, const struct kl_config_source *source
         if (kl_server_open_log(newest_config(s), &again) != KL_OK) {
             kl_log_error(TARGET, "%s", again.msg);
         }
-        kl_log_error(TARGET, "the configuration stays as it was: %s", err.msg);
+        kl_log_error(TARGET, "reload failed, keeping the previous configuration: %s", err.msg);
         return;
     }
-    kl_log_info(TARGET, "log reopened, configuration read again");
+    kl_log_info(TARGET, "log reopened, configuration reloaded");
     log_changes(s, &new);
     pthread_mutex_lock(&s->reload_lock);
     struct kl_config old = s->reloaded;

@@ -30,6 +30,5 @@ enum kl_rc kl_server_exec(char *const *argv, const char *listeners, struct kl_er
     if (setenv(VARIABLE, listeners, 1) == 0) {
         execv("/proc/self/exe", argv);
     }
-    return kl_fail(
-        err, KL_E_IO, "cannot start again by itself (%s): start the server, and it goes on", strerror(errno));
+    return kl_fail(err, KL_E_IO, "automatic restart failed (%s); start the server again to continue", strerror(errno));
 }

@@ -381,7 +381,7 @@ static void write_root_token(struct kl_server *s) {
     char token[65];
     struct kl_err err = {0};
     if (kl_root_token_write(s->port, token, &err) != KL_OK) {
-        kl_log_warn("server", "no local root token: %s", err.msg);
+        kl_log_warn("server", "cannot write the local root token: %s", err.msg);
         return;
     }
     s->root_token = true;
@@ -437,8 +437,8 @@ static enum kl_rc need_database(const char *folder, struct kl_err *err) {
     int code = errno;
     free(path);
     if (!there) {
-        return kl_fail(err, KL_E_NOT_FOUND, "There is no database in %s (%s): say where it is, by --data or --config",
-            folder, strerror(code));
+        return kl_fail(err, KL_E_NOT_FOUND,
+            "there is no database in %s (%s); specify its location with --data or --config", folder, strerror(code));
     }
     return KL_OK;
 }
@@ -478,7 +478,7 @@ static enum kl_rc check(struct kl_server *s, struct kl_err *err) {
         return KL_OK;
     }
     printf("%llu problem(s)\n", (unsigned long long)r.problems);
-    return kl_fail(err, KL_E_CORRUPT, "the data directory %s is damaged", s->config->storage_data_path);
+    return kl_fail(err, KL_E_CORRUPT, "the data directory %s is corrupt", s->config->storage_data_path);
 }
 
 enum kl_rc kl_server_check(const struct kl_config *config, struct kl_err *err) {

@@ -58,7 +58,8 @@ static enum kl_rc read_text(struct parser *p, struct kl_slice *ret) {
     static const char from[] = "btnfr\"\\", to[] = "\b\t\n\f\r\"\\";
     struct kl_buf text = {0};
     char quote = *p->cur;
-    enum kl_rc rc = is_at(p, "\"\"\"") || is_at(p, "'''") ? fail_at(p, p->cur, "a text has one line here") : KL_OK;
+    enum kl_rc rc =
+        is_at(p, "\"\"\"") || is_at(p, "'''") ? fail_at(p, p->cur, "multi-line strings are not supported") : KL_OK;
     for (p->cur++; rc == KL_OK && p->cur < p->end && *p->cur != quote; p->cur++) {
         if ((unsigned char)*p->cur < 0x20 && *p->cur != '\t') {
             break;
@@ -69,18 +70,18 @@ static enum kl_rc read_text(struct parser *p, struct kl_slice *ret) {
         }
         const char *known = ++p->cur < p->end && *p->cur ? strchr(from, *p->cur) : NULL;
         if (!known) {
-            rc = fail_at(p, p->cur - 1, "a backslash is written '\\\\'");
+            rc = fail_at(p, p->cur - 1, "invalid escape sequence; write a backslash as '\\\\'");
             break;
         }
         kl_buf_putc(&text, to[known - from]);
     }
     if (rc == KL_OK && (p->cur == p->end || *p->cur != quote)) {
-        rc = fail_at(p, p->cur, "the text is not closed on its line");
+        rc = fail_at(p, p->cur, "unterminated string");
     }
     if (rc == KL_OK) {
         p->cur++;
         *ret = kl_arena_dup(&p->arena, kl_slice(text.data ? text.data : "", text.len));
-        rc = ret->ptr ? KL_OK : kl_fail(p->err, KL_E_TOO_LARGE, "line %d: the text is too long", p->line);
+        rc = ret->ptr ? KL_OK : kl_fail(p->err, KL_E_TOO_LARGE, "line %d: the string is too long", p->line);
     }
     kl_buf_deinit(&text);
     return rc;
@@ -130,10 +131,10 @@ static enum kl_rc read_array(struct parser *p, struct kl_toml *ret) {
             break;
         }
         if (!is_at(p, "\"") && !is_at(p, "'")) {
-            return fail_at(p, p->cur, "an array holds strings, in quotes; this one began on line %d", first_line);
+            return fail_at(p, p->cur, "expected a quoted string in the array that began on line %d", first_line);
         }
         if (ret->n_items == KL_TOML_MAX_ITEMS) {
-            return fail_at(p, p->cur, "an array has at most %d strings", KL_TOML_MAX_ITEMS);
+            return fail_at(p, p->cur, "an array can have at most %d strings", KL_TOML_MAX_ITEMS);
         }
         KL_TRY(read_text(p, &p->items[ret->n_items++]));
         while (skip_line_end(p)) {
@@ -171,7 +172,7 @@ static enum kl_rc read_word(struct parser *p, struct kl_toml *ret) {
         return fail_at(p, from, "a value is expected here: a string, a number, true, false or an array of strings");
     } else {
         return fail_at(
-            p, from, "'%.*s' is no valid value; a string needs quotes", (int)KL_MIN(word.len, (size_t)80), word.ptr);
+            p, from, "invalid value \"%.*s\"; a string needs quotes", (int)KL_MIN(word.len, (size_t)80), word.ptr);
     }
     return KL_OK;
 }
@@ -228,7 +229,7 @@ static enum kl_rc read_line(struct parser *p, kl_toml_visit *visit, void *ctx) {
         KL_TRY(read_pair(p, &value));
     }
     if (!skip_line_end(p) && p->cur < p->end) {
-        return fail_at(p, p->cur, "the line should end here");
+        return fail_at(p, p->cur, "expected the end of the line");
     }
     kl_buf_putc(&p->path, '\0');
     KL_TRY(visit(ctx, p->path.data, &value));
@@ -238,10 +239,10 @@ static enum kl_rc read_line(struct parser *p, kl_toml_visit *visit, void *ctx) {
 
 enum kl_rc kl_toml_parse(struct kl_slice text, kl_toml_visit *visit, void *ctx, struct kl_err *err) {
     if (text.len > KL_TOML_MAX_BYTES) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the text is longer than %u bytes", KL_TOML_MAX_BYTES);
+        return kl_fail(err, KL_E_TOO_LARGE, "the file is longer than %u bytes", KL_TOML_MAX_BYTES);
     }
     if (!kl_utf8_valid(text) || memchr(text.ptr, '\0', text.len)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "the text is not valid UTF-8, or holds a NUL");
+        return kl_fail(err, KL_E_INVALID_INPUT, "the file is not valid UTF-8, or contains a NUL byte");
     }
     struct parser p = {.start = text.ptr, .end = text.ptr + text.len, .line = 1, .err = err};
     p.cur = p.line_start = text.ptr + (kl_slice_starts_with(text, KL_S("\xEF\xBB\xBF")) ? 3 : 0);

@@ -66,8 +66,8 @@ enum kl_rc kl_sql__refuse_as_of(struct kl_slice stmt, bool live, enum kl_rc rc, 
         return rc;
     }
     kl_fail_at(err, KL_E_INVALID_SQL, (int)(at - stmt.ptr) + 1,
-        live ? "A subscription cannot have AS OF: the past does not change"
-             : "AS OF takes a text or a parameter, at the very end of a SELECT or an INSERT ... SELECT");
-    kl_err_hint(err, "SELECT * FROM notes WHERE id = 1 AS OF '10 minutes ago'");
+        live ? "AS OF is not allowed in a subscription"
+             : "AS OF requires a string or a parameter, and must be the last clause of SELECT or INSERT ... SELECT");
+    kl_err_hint(err, "For example, write SELECT * FROM notes WHERE id = 1 AS OF '10 minutes ago'.");
     return KL_E_INVALID_SQL;
 }

@@ -24,8 +24,8 @@ static enum kl_rc check_write(const struct kl_session *s, const struct kl_plan *
     if (p->restart) {
         KL_TRY(kl_agent_refuse(s, "RESTART IDENTITY, which cannot be undone,", err));
     }
-    snprintf(action, sizeof(action), "Writing to %.*s%s", KL_FMT(p->table->qualified),
-        is_shared ? ", which others can read," : "");
+    snprintf(action, sizeof(action), "writing to %.*s%s", KL_FMT(p->table->qualified),
+        is_shared ? ", which other users can read," : "");
     return kl_agent_need(s, is_shared ? KL_AGENT_WRITE_SHARED : KL_AGENT_WRITE, action, err);
 }
 
@@ -39,8 +39,8 @@ static enum kl_rc check_new_table(const struct kl_session *s, const struct kl_ta
     if (def->type != KL_TABLE_SHARED && !def->options.shared_scope) {
         return KL_OK;
     }
-    enum kl_rc rc = kl_agent_refuse(s, "Making a table that users share", err);
-    kl_err_hint(err, "WITH (TYPE = 'USER') gives each user private rows.");
+    enum kl_rc rc = kl_agent_refuse(s, "creating a shared table", err);
+    kl_err_hint(err, "Use WITH (TYPE = 'USER') to give each user private rows.");
     return rc;
 }
 
@@ -53,7 +53,7 @@ static enum kl_rc check_new_view(const struct kl_session *s, const struct kl_pla
         KL_TRY(kl_agent_refuse(s, "CREATE OR REPLACE VIEW", err));
     }
     if (p->query->uses & KL_USES_SEQUENCE) {
-        KL_TRY(kl_agent_refuse(s, "A view that moves a sequence", err));
+        KL_TRY(kl_agent_refuse(s, "creating a view that advances a sequence", err));
     }
     for (size_t i = 0; (t = kl_plan_next_table(p->query, &i)) != NULL;) {
         if (!kl_auth_may_query(s, t)) {
@@ -82,7 +82,7 @@ static size_t max_entry_bytes(const struct kl_column *c) {
 static enum kl_rc check_new_index(const struct kl_session *s, const struct kl_plan *p, struct kl_err *err) {
     size_t bytes = sizeof(int64_t); /* every entry includes the row's _seq */
     if (p->index->unique) {
-        return kl_agent_refuse(s, "A unique index, which tests the rows of all users,", err);
+        return kl_agent_refuse(s, "creating a unique index, which constrains the rows of all users,", err);
     }
     for (size_t i = 0; i < p->index->n_cols; i++) {
         bytes += max_entry_bytes(&p->table->cols[kl_sql__column(p->table, p->index->cols[i])]);
@@ -90,7 +90,7 @@ static enum kl_rc check_new_index(const struct kl_session *s, const struct kl_pl
     if (p->index->method != KL_INDEX_BTREE || bytes <= KL_PK_MAX) {
         return KL_OK;
     }
-    enum kl_rc rc = kl_agent_refuse(s, "An index that would reject long values of all users", err);
+    enum kl_rc rc = kl_agent_refuse(s, "creating an index that could reject long values for all users", err);
     kl_err_hint(err, "Index numbers, times, UUIDs, enums or VARCHAR(n) with n up to 250. For longer text, write USING "
                      "text.");
     return rc;
@@ -131,7 +131,7 @@ static enum kl_rc check_addition(const struct kl_session *s, const struct kl_pla
     if (!kl_auth_may_query(s, t)) {
         KL_TRY(kl_auth_may_read(s->role, t, err));
     }
-    return kl_table_is_shared(t) ? kl_agent_refuse(s, "Changing a table that users share", err) : KL_OK;
+    return kl_table_is_shared(t) ? kl_agent_refuse(s, "altering a shared table", err) : KL_OK;
 }
 
 /* ---- allowed kinds of plans ---- */
@@ -187,7 +187,7 @@ static enum kl_rc check_plan(const struct kl_session *s, const struct kl_plan *p
         return kl_agent_need(s, KL_AGENT_WRITE, action, err);
     /* The role `user` can create a standing query only for its own user, and only on a topic that allows this. */
     case KL_PLAN_STANDING:
-        return kl_agent_need(s, KL_AGENT_TOPIC, "A standing query", err);
+        return kl_agent_need(s, KL_AGENT_TOPIC, "a standing query", err);
     case KL_PLAN_CREATE_TABLE:
         return check_new_table(s, p->create, err);
     case KL_PLAN_CREATE_VIEW:

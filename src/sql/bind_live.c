@@ -73,7 +73,7 @@ static enum kl_rc param_of(struct kl_slice query, struct kl_slice name, const st
     int64_t n;
     if (!kl_parse_i64(kl_slice_from(name, 1), &n) || n < 1 || (size_t)n > params->n) {
         return kl_fail_at(err, KL_E_INVALID_PARAMETER, (int)(name.ptr - query.ptr) + 1,
-            "Parameter %.*s has no value (%zu given)", KL_FMT(name), params->n);
+            "parameter %.*s has no value (%zu given)", KL_FMT(name), params->n);
     }
     *ret = &params->vals[n - 1];
     return KL_OK;
@@ -110,7 +110,7 @@ enum kl_rc kl_sql_fill_params(struct kl_slice query, const struct kl_params *par
     if (rc == KL_OK && done != query.ptr) {
         kl_buf_append(&out, done, (size_t)(query.ptr + query.len - done));
         char *text = out.failed ? NULL : kl_arena_alloc(arena, out.len);
-        rc = text ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "the query with its parameters is longer than 1 MiB");
+        rc = text ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "query exceeds 1 MiB after its parameters are substituted");
         *ret = text ? kl_slice(memcpy(text, out.data, out.len), out.len) : query;
     }
     kl_buf_deinit(&out);
@@ -127,7 +127,7 @@ static enum kl_rc bind_text(const struct kl_sql_ctx *ctx, struct kl_slice query,
     struct kl_live_text text;
     struct kl_bound bound = {0};
     if (query.len == 0) {
-        return kl_fail(err, KL_E_INVALID_SQL, "A subscription needs one SELECT statement");
+        return kl_fail(err, KL_E_INVALID_SQL, "a subscription requires one SELECT statement");
     }
     KL_TRY(kl_sql__check_text(query, err));
     KL_TRY(kl_sql__parse_live(ctx, query, arena, &text, err));

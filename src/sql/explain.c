@@ -112,7 +112,7 @@ static void guard_parts(struct print *p, const struct kl_guard *g) {
         permissive += !g->parts[i].restrictive;
     }
     if (permissive == 0) {
-        text(p, "no policy lets a row through");
+        text(p, "no policy allows any row");
         return;
     }
     bool brackets = permissive > 1 && permissive < g->n_parts;
@@ -260,7 +260,7 @@ static void set_step_names(struct print *p, const struct kl_select *sel) {
 /* Prints the row counts, number of executions and elapsed time of a step for EXPLAIN ANALYZE. */
 static void step_stats(struct print *p, const struct kl_step *s, const struct kl_step_stats *did) {
     if (did->asked == 0) {
-        text(p, " (never asked)");
+        text(p, " (never executed)");
         return;
     }
     uint64_t read = did->read;

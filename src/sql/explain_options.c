@@ -18,7 +18,7 @@ static enum kl_rc take_switch(struct kl_parser *p, bool *ret) {
             return KL_OK;
         }
     }
-    return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "an option of EXPLAIN is TRUE or FALSE, not %.*s",
+    return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "EXPLAIN option requires TRUE or FALSE, not %.*s",
         KL_FMT(p->tok.text));
 }
 
@@ -64,5 +64,5 @@ enum kl_rc kl_sql__explain_options(
         kl_sql__take(&p, "verbose");
     }
     *ret_inner = kl_slice_from(stmt, (size_t)(p.tok.text.ptr - stmt.ptr));
-    return ret_inner->len > 0 ? KL_OK : kl_fail(err, KL_E_INVALID_SQL, "EXPLAIN needs a statement");
+    return ret_inner->len > 0 ? KL_OK : kl_fail(err, KL_E_INVALID_SQL, "EXPLAIN requires a statement");
 }

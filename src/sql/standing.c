@@ -26,7 +26,7 @@ struct kl_eval kl_standing_eval(const struct kl_bound *b, struct kl_arena *arena
 
 /* ---- binding ---- */
 
-#define ONE_TABLE "Select from one table, and let the consumer look up the rest when it gets the message."
+#define ONE_TABLE "Select from one table, and let the consumer look up other data when it receives the message."
 
 /* Checks that the query reads only the live rows of a single stored, non-temporary table that has a primary key. */
 static enum kl_rc check_table(const struct kl_plan *p, struct kl_err *err) {
@@ -35,20 +35,22 @@ static enum kl_rc check_table(const struct kl_plan *p, struct kl_err *err) {
         return refuse_part(err, "have joins, subqueries, WITH or views", ONE_TABLE);
     }
     if (t == NULL || !kl_table_is_stored(t) || kl_temporary_number(kl_slice_str(t->ns)) != 0) {
-        return refuse_part(err, "read anything but a USER or SHARED table",
-            "Rows of a STREAM table reach a topic by ALTER TOPIC .. ADD SOURCE.");
+        return refuse_part(err, "read from anything other than a USER or SHARED table",
+            "To publish the rows of a STREAM table to a topic, use ALTER TOPIC ... ADD SOURCE.");
     }
     if (t->n_pk == 0) {
         return refuse_part(err, "read a table without a primary key",
-            "Messages name rows by their keys: ALTER TABLE .. ADD PRIMARY KEY.");
+            "Messages identify rows by their primary key. Add one with ALTER TABLE ... ADD PRIMARY KEY.");
     }
     if (p->select->tombstones) {
-        return refuse_part(err, "read deleted rows", "A row that is deleted leaves the answer, with a message.");
+        return refuse_part(
+            err, "read deleted rows", "Deleting a row removes it from the result and publishes a message.");
     }
     return KL_OK;
 }
 
-#define CLOCK_IN_WHERE "Select the row's own time: every message has the time at which it was written."
+#define CLOCK_IN_WHERE                                                                                                 \
+    "Select a timestamp column instead. Every message already includes the time at which it was written."
 
 static enum kl_rc check_timeless(const struct kl_expr *e, struct kl_err *err) {
     if (e != NULL && kl_sql__reads_clock(e)) {
@@ -68,7 +70,7 @@ static enum kl_rc check_outputs(const struct kl_select *s, struct kl_err *err) {
         }
         if (is_taken) {
             kl_fail(err, KL_E_INVALID_SQL, "a message would have two columns named \"%.*s\"", KL_FMT(name));
-            kl_err_hint(err, "Give one of them another name with AS.");
+            kl_err_hint(err, "Rename one of them with AS.");
             return KL_E_INVALID_SQL;
         }
         KL_TRY(check_timeless(s->output[i], err));
@@ -82,12 +84,12 @@ static enum kl_rc check_aggregates(const struct kl_select *s, struct kl_err *err
     for (const struct kl_agg *a = s->aggs; a < s->aggs + s->n_aggs; a++) {
         bool sums = a->kind == KL_AGG_SUM || a->kind == KL_AGG_AVG;
         if (a->distinct || (!sums && a->kind != KL_AGG_COUNT && a->kind != KL_AGG_COUNT_STAR)) {
-            return refuse_part(err, "have other aggregates than count, sum and avg, or DISTINCT in them",
-                "For max(x) > 5, ask for count(*) FILTER (WHERE x > 5) > 0.");
+            return refuse_part(err, "use DISTINCT aggregates, or aggregates other than count, sum and avg",
+                "Instead of max(x) > 5, write count(*) FILTER (WHERE x > 5) > 0.");
         }
         if (sums && a->type.id != KL_T_BIGINT && a->type.id != KL_T_DECIMAL) {
-            return refuse_part(err, "add up floating-point numbers or intervals",
-                "Rounding errors would pile up as rows come and go: use sum(CAST(x AS DECIMAL(20, 6))).");
+            return refuse_part(err, "sum or average floating-point numbers or intervals",
+                "Rounding errors would accumulate as rows are added and removed. Use sum(CAST(x AS DECIMAL(20, 6))).");
         }
         KL_TRY(check_timeless(a->arg, err));
         KL_TRY(check_timeless(a->filter, err));
@@ -97,13 +99,13 @@ static enum kl_rc check_aggregates(const struct kl_select *s, struct kl_err *err
 
 static enum kl_rc check_stages(const struct kl_stages *s, struct kl_err *err) {
     if (s->n_windows > 0 || s->distinct.n_keys > 0) {
-        return refuse_part(err, "have DISTINCT or window functions", "GROUP BY gives each value once.");
+        return refuse_part(err, "have DISTINCT or window functions", "Use GROUP BY to get distinct values.");
     }
     for (size_t i = 0; i < s->groups.n_keys; i++) {
         uint8_t type = s->groups.keys[i]->type.id;
         if (i >= KL_PK_COLS_MAX || type == KL_T_NULL || type == KL_T_INTERVAL || !kl_type_ops(type)->is_key) {
-            return refuse_part(err, "group by what could not be a primary key",
-                "A group is named by up to 8 values, none of them JSON, FILE, EMBEDDING or INTERVAL.");
+            return refuse_part(err, "group by values that are not valid as a primary key",
+                "GROUP BY accepts up to 8 expressions, and none can be of type JSON, FILE, EMBEDDING or INTERVAL.");
         }
         KL_TRY(check_timeless(s->groups.keys[i], err));
     }
@@ -116,15 +118,15 @@ static enum kl_rc check_query(const struct kl_bound *b, struct kl_arena *arena, 
     const struct kl_select *s = p->select;
     KL_TRY(check_table(p, err));
     if (s->limit != NULL || s->offset != NULL) {
-        return refuse_part(err, "have LIMIT or OFFSET", "Say in WHERE which rows count.");
+        return refuse_part(err, "have LIMIT or OFFSET", "Restrict the rows with WHERE instead.");
     }
     if (p->uses & KL_USES_CHANCE) {
-        return refuse_part(
-            err, "use functions that give another value each time", "Store the value in a column, and select that.");
+        return refuse_part(err, "use volatile functions", "Store the value in a column, and select that.");
     }
     if (p->uses & KL_USES_SESSION) {
-        return refuse_part(err, "use CURRENT_USER and the like",
-            "It runs with nobody connected. Each user's rows are looked at alone, and each message names its user.");
+        return refuse_part(err, "use session functions such as CURRENT_USER",
+            "A standing query runs without a session. Each user's rows are evaluated separately, and each message "
+            "identifies its user.");
     }
     KL_TRY(check_outputs(s, err));
     KL_TRY(check_aggregates(s, err));
@@ -143,13 +145,14 @@ enum kl_rc kl_sql_bind_standing(const struct kl_sql_ctx *ctx, struct kl_slice qu
     struct kl_tok first;
     struct kl_bound b;
     if (query.len > KL_STANDING_TEXT_MAX) {
-        return kl_fail(err, KL_E_TOO_LARGE, "a standing query has at most %d bytes, with the values of its parameters",
+        return kl_fail(err, KL_E_TOO_LARGE,
+            "standing query exceeds the limit of %d bytes, including the values of its parameters",
             KL_STANDING_TEXT_MAX);
     }
     kl_sql__scan_init(&scan, query);
     kl_sql__scan(&scan, &first);
     if (first.kind != KL_TOK_WORD || !kl_slice_ieq_str(first.text, "select")) {
-        return refuse_part(err, "begin with anything but SELECT", ONE_TABLE);
+        return refuse_part(err, "begin with a keyword other than SELECT", ONE_TABLE);
     }
     native.executor = KL_EXECUTOR_NATIVE;
     enum kl_rc rc = kl_sql_bind(&native, query, NULL, 0, arena, &b, err);
@@ -159,7 +162,7 @@ enum kl_rc kl_sql_bind_standing(const struct kl_sql_ctx *ctx, struct kl_slice qu
     }
     KL_TRY(rc);
     rc = b.plan->kind != KL_PLAN_SELECT || b.as_of_us != 0
-             ? refuse_part(err, "be anything but a plain SELECT of the present", ONE_TABLE)
+             ? refuse_part(err, "be anything other than a plain SELECT without AS OF", ONE_TABLE)
              : check_query(&b, arena, err);
     if (rc != KL_OK) {
         kl_bound_release(&b);

@@ -349,7 +349,8 @@ static enum kl_rc bind_as_of(struct binding *b, enum kl_rc (*bind)(struct bindin
     }
     b->ret->as_of_us = moment_us;
     if (query->kind == KL_PLAN_SELECT && query->select->tombstones) {
-        return kl_fail(b->err, KL_E_INVALID_SQL, "AS OF reads the rows that lived then: leave _deleted out");
+        return kl_fail(
+            b->err, KL_E_INVALID_SQL, "AS OF cannot be used in a query that reads deleted rows through _deleted");
     }
     return KL_OK;
 }
@@ -371,7 +372,8 @@ static enum kl_rc bind_wrapped(struct binding *b) {
     enum kl_plan_kind kind = b->ret->plan->kind;
     if (kind >= KL_PLAN_BEGIN && kind <= KL_PLAN_RELEASE) {
         return kl_fail_at(b->err, KL_E_INVALID_SQL, (int)(inner.ptr - b->stmt.ptr) + 1,
-            "EXECUTE AS USER cannot wrap %s: a transaction is that of the request", kl_plan_kind_name(kind));
+            "EXECUTE AS USER cannot wrap %s, because the transaction belongs to the whole request",
+            kl_plan_kind_name(kind));
     }
     b->ret->as_user = user;
     return KL_OK;
@@ -390,7 +392,7 @@ static enum kl_rc check_as(struct binding *b) {
     }
     kl_fail(b->err, KL_E_EXEC, "EXECUTE AS USER is not allowed on SHARED tables (table '%.*s') that have no policies",
         KL_FMT(p->table->qualified));
-    kl_err_hint(b->err, "CREATE POLICY says which of its rows users may write.");
+    kl_err_hint(b->err, "Use CREATE POLICY to define which rows users may write.");
     return KL_E_EXEC;
 }
 

@@ -367,7 +367,7 @@ static enum kl_rc take_tables(
     rocksdb_ingestexternalfileoptions_set_move_files(o, 1);
     rocksdb_ingest_external_file_cf(s->db, s->cf[cf], paths, n, o, &error);
     rocksdb_ingestexternalfileoptions_destroy(o);
-    return error ? kl_store__error(error, "cannot take in the files of a large commit", err) : KL_OK;
+    return error ? kl_store__error(error, "cannot ingest the files of a large commit", err) : KL_OK;
 }
 
 static enum kl_rc take_family(
@@ -465,7 +465,7 @@ enum kl_rc kl_store__pieces_open(
         return KL_OK;
     }
     if (errno == ENOENT) {
-        return kl_fail(err, KL_E_NOT_FOUND, "the file of a large commit is gone");
+        return kl_fail(err, KL_E_NOT_FOUND, "the operations file of a large commit no longer exists");
     }
     return fail_file("open", err);
 }
@@ -481,12 +481,12 @@ enum kl_rc kl_store__pieces_next(struct kl_store__pieces *p, struct kl_slice *re
     size_t len = kl_read_le32(&r);
     uint64_t hash = kl_read_le64(&r);
     if (r.failed || len < KL_BATCH__HEADER || len > PIECE_MAX) {
-        return kl_fail(err, KL_E_CORRUPT, "the file of a large commit is damaged");
+        return kl_fail(err, KL_E_CORRUPT, "the operations file of a large commit is corrupt");
     }
     KL_GROW(p->piece, p->cap, len);
     *ret = kl_slice(p->piece, len);
     if (fread(p->piece, 1, len, p->file) != len || XXH3_64bits(p->piece, len) != hash) {
-        return kl_fail(err, KL_E_CORRUPT, "the file of a large commit is damaged");
+        return kl_fail(err, KL_E_CORRUPT, "the operations file of a large commit is corrupt");
     }
     return KL_OK;
 }

@@ -37,5 +37,5 @@ enum kl_rc kl_store_checkpoint(
         rocksdb_checkpoint_create(c, path, 0, &error);
         rocksdb_checkpoint_object_destroy(c);
     }
-    return error ? kl_store__error(error, "cannot make a checkpoint", err) : read_record(path, key, out, err);
+    return error ? kl_store__error(error, "cannot create a checkpoint", err) : read_record(path, key, out, err);
 }

@@ -82,7 +82,7 @@ bool kl_store_failed(struct kl_store *s) { return atomic_load_explicit(&s->faile
 
 enum kl_rc kl_store__refuse_if_failed(struct kl_store *s, struct kl_err *err) {
     if (kl_store_failed(s)) {
-        return kl_fail(err, KL_E_IO, "the store takes no writes after a failed one; restart the server");
+        return kl_fail(err, KL_E_IO, "the database is read-only after a failed write, until the server is restarted");
     }
     return KL_OK;
 }
@@ -124,7 +124,7 @@ static char *write_out(struct kl_store *s, enum kl_cf cf) {
 enum kl_rc kl_store_write_out(struct kl_store *s, enum kl_cf cf, struct kl_err *err) {
     KL_TRY(kl_store__refuse_if_failed(s, err));
     char *error = write_out(s, cf);
-    return error ? kl_store__error(error, "cannot write out what is in memory", err) : KL_OK;
+    return error ? kl_store__error(error, "cannot flush the store", err) : KL_OK;
 }
 
 uint64_t kl_store_range_bytes(struct kl_store *s, enum kl_cf cf, struct kl_slice from, struct kl_slice to) {

@@ -47,7 +47,9 @@ static enum kl_rc open_families(struct kl_store *s, const struct kl_store_option
         s->db = NULL;
         enum kl_rc rc = kl_store__error(error, "cannot open the store", err);
         if (rc == KL_E_CORRUPT) {
-            kl_err_hint(err, "A file in %.120s is damaged. Nothing was changed; restore it or a backup.", s->path);
+            kl_err_hint(err,
+                "A file in %.120s is corrupt. Nothing was changed. Restore the file, or restore from a backup.",
+                s->path);
         }
         return rc;
     }
@@ -79,7 +81,7 @@ static void *open_main(void *arg) {
 static enum kl_rc open_lowered(struct opening *o) {
     pthread_t thread;
     if (pthread_create(&thread, NULL, open_main, o) != 0) {
-        return kl_fail(o->err, KL_E_NOMEM, "cannot open the store: no thread can be started");
+        return kl_fail(o->err, KL_E_NOMEM, "cannot open the store: cannot start a thread");
     }
     pthread_join(thread, NULL);
     return o->rc;

@@ -105,7 +105,7 @@ static const struct purpose index_entry = {"index entry", "cannot be indexed", K
 enum { TAG_VALUE = 1, TAG_NULL = 2 };
 
 static enum kl_rc too_long(const struct purpose *p, struct kl_err *err) {
-    return kl_fail(err, KL_E_TOO_LARGE, "%s is too long: at most %zu bytes", p->what, p->max);
+    return kl_fail(err, KL_E_TOO_LARGE, "%s is too long: the limit is %zu bytes", p->what, p->max);
 }
 
 static enum kl_rc check_type(const struct purpose *p, const struct kl_val *v, struct kl_err *err) {

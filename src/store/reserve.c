@@ -47,10 +47,12 @@ enum kl_rc kl_store__use_reserve(const struct kl_store *s, struct kl_err *err) {
     }
     uint64_t size = size_of(file), left = s->no_log ? size - KL_MIN(size, FOR_START) : 0;
     (void)!(left > 0 ? truncate(file, (off_t)left) : unlink(file));
-    return size > 0 || d.free >= LEAST
-               ? KL_OK
-               : kl_fail(err, KL_E_DISK_FULL, "the disk of %s is full, and its reserve is used up: make some room",
-                     s->path);
+    if (size > 0 || d.free >= LEAST) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_DISK_FULL, "the disk that holds \"%s\" is full, and its reserved space is used up", s->path);
+    kl_err_hint(err, "Free some disk space, and start the server again.");
+    return KL_E_DISK_FULL;
 }
 
 bool kl_store_spend_reserve(struct kl_store *s) {

@@ -42,7 +42,7 @@ static struct room look(struct kl_store *s) {
 static enum kl_rc refuse(const struct room *r, uint64_t needed, struct kl_err *err) {
     kl_fail(err, KL_E_DISK_FULL, "the disk is full: %llu MiB are free, and this write needs %llu MiB",
         (unsigned long long)r->free >> 20, (unsigned long long)(needed + (1 << 20) - 1) >> 20);
-    kl_err_hint(err, "Nothing was written. Try again when there is room on the disk; DROP TABLE makes some.");
+    kl_err_hint(err, "Nothing was written. Free some disk space, for example with DROP TABLE, and try again.");
     return KL_E_DISK_FULL;
 }
 

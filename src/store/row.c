@@ -219,7 +219,7 @@ enum kl_rc kl_row_encode(const struct kl_layout *l, const struct kl_row_head *he
     size_t total = out->len - start + body;
     if (total > KL_ROW_MAX_BYTES) {
         out->len = start;
-        return kl_fail(err, KL_E_TOO_LARGE, "row is too large: %zu bytes, at most %u", total, KL_ROW_MAX_BYTES);
+        return kl_fail(err, KL_E_TOO_LARGE, "row is too large: %zu bytes, the limit is %u", total, KL_ROW_MAX_BYTES);
     }
     if (out->failed || !kl_buf_reserve(out, body)) {
         out->len = start;

@@ -124,7 +124,7 @@ static enum kl_rc wait_for_snapshots(struct kl_store *s, const _Atomic bool *sto
     uint64_t moment = kl_store_moment(s);
     for (int64_t ms = 0; kl_store_seen_from(s) < moment; ms += POLL_MS) {
         if (ms >= PATIENCE_MS) {
-            return kl_fail(err, KL_E_TIMEOUT, "what was deleted is still being read");
+            return kl_fail(err, KL_E_TIMEOUT, "timed out waiting for readers of the deleted data");
         }
         KL_TRY(pause_ms(POLL_MS, stop, err));
     }
@@ -139,7 +139,7 @@ static enum kl_rc flush_all(struct kl_store *s, struct kl_err *err) {
         rocksdb_flush_cf(s->db, o, i < KL_CF_COUNT ? s->cf[i] : s->cf_default, &error);
     }
     rocksdb_flushoptions_destroy(o);
-    return error ? kl_store__error(error, "cannot write out the store", err) : KL_OK;
+    return error ? kl_store__error(error, "cannot flush the store", err) : KL_OK;
 }
 
 /* Returns the number of background errors, such as failed compactions, since the store was opened. */
@@ -197,7 +197,7 @@ static enum kl_rc wait_for_files(
     KL_TRY(let_go(s, err));
     for (int64_t ms = POLL_MS; any_left(f); ms += POLL_MS) {
         if (ms >= PATIENCE_MS) {
-            return kl_fail(err, KL_E_TIMEOUT, "old files of the store are still in use");
+            return kl_fail(err, KL_E_TIMEOUT, "timed out waiting for old files of the store to be released");
         }
         KL_TRY(pause_ms(POLL_MS, stop, err));
         if (ms % AGAIN_MS == 0) {
@@ -233,7 +233,7 @@ static enum kl_rc scrub(struct kl_store *s, struct kl_slice from, struct kl_slic
         compact(s, s->cf[i], from, to);
     }
     if (count_failures(s) != failures) {
-        return kl_fail(err, KL_E_IO, "files of the store with what was deleted could not be written anew");
+        return kl_fail(err, KL_E_IO, "cannot rewrite the files of the store that contain deleted data");
     }
     drop_tables_around(old, s, from, to);
     add_logs(old, s);

@@ -141,7 +141,7 @@ static enum kl_rc take_batch(struct kl_tail *t, struct kl_commit_at *ret, struct
     }
     kl_reader_init(&t->ops, kl_slice(rep + KL_BATCH__HEADER, len - KL_BATCH__HEADER));
     if (position > t->next && !follows_bulk(t->ops)) {
-        return kl_fail(err, KL_E_NOT_FOUND, "the store's log has nothing from %llu to %llu any more",
+        return kl_fail(err, KL_E_NOT_FOUND, "the store's log no longer contains positions %llu to %llu",
             (unsigned long long)t->next, (unsigned long long)position - 1);
     }
     uint32_t count;
@@ -226,7 +226,7 @@ static enum kl_rc read_op(struct kl_tail *t, struct kl_op *ret, struct kl_err *e
         bool named = tag == PUT || tag == DELETE || tag == DELETE_RANGE;
         bool puts = tag == PUT || tag == DEFAULT_PUT, range = tag == DELETE_RANGE || tag == DEFAULT_DELETE_RANGE;
         if (!named && tag != DEFAULT_PUT && tag != DEFAULT_DELETE && tag != DEFAULT_DELETE_RANGE) {
-            return kl_fail(err, KL_E_CORRUPT, "the store's log has an operation of kind %u", tag);
+            return kl_fail(err, KL_E_CORRUPT, "the store's log has an operation of unknown kind %u", tag);
         }
         uint64_t family = named ? kl_read_varint(r) : 0;
         *ret = (struct kl_op){.kind = KL_OP_DELETE};
@@ -250,7 +250,7 @@ static enum kl_rc read_op(struct kl_tail *t, struct kl_op *ret, struct kl_err *e
             kl_reader_init(r, KL_SLICE_NONE);
         }
     }
-    return r->failed ? kl_fail(err, KL_E_CORRUPT, "the store's log has a damaged commit") : KL_E_END;
+    return r->failed ? kl_fail(err, KL_E_CORRUPT, "the store's log has a corrupt commit") : KL_E_END;
 }
 
 enum kl_rc kl_tail_op(struct kl_tail *t, struct kl_op *ret, struct kl_err *err) {

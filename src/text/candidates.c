@@ -23,7 +23,7 @@ static enum kl_rc merge(const struct search *s, const struct kl_text_set *a, con
     size_t room = either ? a->n + b->n : KL_MIN(a->n, b->n), i = 0, j = 0, n = 0;
     int64_t *ids = kl_arena_alloc(s->arena, (room + 1) * sizeof(*ids));
     if (!ids) {
-        return no_room(s);
+        return kl_fail(s->err, KL_E_TOO_LARGE, "text search matches more documents than fit in its memory budget");
     }
     while (i < a->n && j < b->n) {
         int64_t x = a->ids[i], y = b->ids[j];

@@ -248,7 +248,7 @@ static enum kl_rc formula_not(struct kl_text__builder *b, struct kl_text__part *
         return formula_word(b, ret);
     }
     if (++b->depth > KL_TEXT__MAX_DEPTH) {
-        return kl_fail(b->err, KL_E_EXEC, "a text search query is at most %d levels deep", KL_TEXT__MAX_DEPTH);
+        return kl_fail(b->err, KL_E_EXEC, "text search query is nested more than %d levels deep", KL_TEXT__MAX_DEPTH);
     }
     if (b->text.ptr[b->at++] == '!') {
         rc = formula_not(b, ret);

@@ -34,7 +34,7 @@ enum kl_rc kl_text__add_word(
         i++;
     }
     if (++b->words > KL_TEXT_QUERY_WORDS) {
-        return kl_fail(b->err, KL_E_EXEC, "a text search query has at most %d words", KL_TEXT_QUERY_WORDS);
+        return kl_fail(b->err, KL_E_EXEC, "text search query has more than %d words", KL_TEXT_QUERY_WORDS);
     }
     if (i == q->n_terms) {
         struct kl_slice own = kl_arena_dup(&q->arena, stem);

@@ -48,7 +48,7 @@ static enum kl_rc collect(struct seen_words *s, int language, struct kl_slice te
         }
         struct kl_slice stem = kl_arena_dup(&s->stems, w.stem);
         if (!stem.ptr) {
-            return kl_fail(err, KL_E_TOO_LARGE, "the text is too long for a text search vector");
+            return kl_fail(err, KL_E_TOO_LARGE, "string is too long for a text search vector");
         }
         KL_GROW(s->words, s->cap, s->n + 1);
         s->words[s->n++] = (struct seen){stem, w.place};
@@ -73,7 +73,7 @@ enum kl_rc kl_text_vector(
 
 /* ---- reading ---- */
 
-static enum kl_rc no_vector(struct kl_err *err) { return kl_fail(err, KL_E_EXEC, "this is no text search vector"); }
+static enum kl_rc no_vector(struct kl_err *err) { return kl_fail(err, KL_E_EXEC, "invalid text search vector"); }
 
 /* Consumes a ':' or ',' and the position after it from s. Returns false if the lexeme has no more positions. */
 static bool next_place(struct kl_slice *s, uint32_t *ret) {

@@ -22,15 +22,16 @@
 
 enum kl_rc kl_topic__check_partition(const struct kl_topic *t, int64_t partition, struct kl_err *err) {
     if (partition >= (int64_t)t->options.partitions) {
-        return kl_fail(err, KL_E_NOT_FOUND, "Topic '%.*s' has no partition %lld: it has 0 to %u", KL_FMT(t->qualified),
-            (long long)partition, t->options.partitions - 1);
+        return kl_fail(err, KL_E_NOT_FOUND, "topic \"%.*s\" has no partition %lld: its partitions are 0 to %u",
+            KL_FMT(t->qualified), (long long)partition, t->options.partitions - 1);
     }
     return KL_OK;
 }
 
 enum kl_rc kl_topic__check_group(struct kl_slice group, struct kl_err *err) {
     if (group.len > KL_GROUP_NAME_MAX || (group.len > 0 && memchr(group.ptr, 0, group.len) != NULL)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "The name of a group has at most %d bytes", KL_GROUP_NAME_MAX);
+        return kl_fail(err, KL_E_INVALID_INPUT, "a group name must be at most %d bytes long and must not contain NUL",
+            KL_GROUP_NAME_MAX);
     }
     return KL_OK;
 }
@@ -102,8 +103,8 @@ enum kl_rc kl_topic__read_groups(struct kl_topics *ts, struct kl_topic__state *s
             kl_map_put(&s->groups, make_group_id(&id, partition, name), p);
             kl_topic__lay_leases(ts, s->id, partition, name, p);
             if (p->damaged) {
-                kl_log_error("topic", "the position of group %.*s in partition %u of topic %u is damaged", KL_FMT(name),
-                    partition, s->id);
+                kl_log_error("topic", "the position of group \"%.*s\" in partition %u of topic %u is corrupt",
+                    KL_FMT(name), partition, s->id);
             }
         }
     }
@@ -121,11 +122,12 @@ enum kl_rc kl_topic__find_group(struct kl_topics *ts, struct kl_topic__state *s,
     KL_TRY(kl_topic__read_groups(ts, s, err));
     struct kl_progress *p = kl_topic__known_group(s, partition, name);
     if (p == NULL) {
-        return kl_fail(err, KL_E_NOT_FOUND, "Group '%.*s' has consumed nothing yet", KL_FMT(name));
+        return kl_fail(err, KL_E_NOT_FOUND, "group \"%.*s\" has not consumed any messages yet", KL_FMT(name));
     }
     if (p->damaged) {
         return kl_fail(err, KL_E_CORRUPT,
-            "The position of group '%.*s' in partition %u is damaged: ALTER TOPIC .. SET GROUP gives it a new one",
+            "the position of group \"%.*s\" in partition %u is corrupt; set a new position with ALTER TOPIC ... SET "
+            "GROUP",
             KL_FMT(name), partition);
     }
     kl_progress_trim(p, s->logs[partition].begin);
@@ -169,10 +171,13 @@ static struct kl_progress *begin_group(
 }
 
 static enum kl_rc check_room(const struct kl_topic__state *s, struct kl_err *err) {
-    return s->groups.count < KL_GROUP_PLACES_MAX
-               ? KL_OK
-               : kl_fail(err, KL_E_TOO_LARGE,
-                     "The topic has too many consumer groups: ALTER TOPIC .. DROP GROUP 'name' removes one");
+    if (s->groups.count < KL_GROUP_PLACES_MAX) {
+        return KL_OK;
+    }
+    return kl_fail(err, KL_E_TOO_LARGE,
+        "the topic has too many consumer groups (at most %d, counting each group once per partition); "
+        "remove one with ALTER TOPIC ... DROP GROUP 'name'",
+        KL_GROUP_PLACES_MAX);
 }
 
 enum kl_rc kl_topic__find_or_begin(struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition,
@@ -209,8 +214,8 @@ enum kl_rc kl_topic_check(struct kl_topics *ts, const struct kl_topic_op *op, st
     int64_t now = kl_clock_mono_ns();
     if (op->kind == KL_TOPIC_PUBLISH) {
         if (op->value.len > KL_MESSAGE_MAX) {
-            return kl_fail(
-                err, KL_E_TOO_LARGE, "A message has at most %u bytes, not %zu", KL_MESSAGE_MAX, op->value.len);
+            return kl_fail(err, KL_E_TOO_LARGE, "the message exceeds the limit of %u bytes: it has %zu bytes",
+                KL_MESSAGE_MAX, op->value.len);
         }
         return KL_OK;
     }

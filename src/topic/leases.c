@@ -118,7 +118,7 @@ enum kl_rc kl_topics_follow_leases(struct kl_topics *ts, struct kl_slice record,
     struct kl_slice key = kl_slice(record.ptr, (size_t)(r.ptr - record.ptr));
     uint64_t made_ns = kl_read_le64(&r) + (uint64_t)clock_ns, last_ns = kl_read_le64(&r) + (uint64_t)clock_ns;
     if (r.failed) {
-        return kl_fail(err, KL_E_CORRUPT, "the leases of a consumer group cannot be read");
+        return kl_fail(err, KL_E_CORRUPT, "the lease record of a consumer group is corrupt");
     }
     pthread_mutex_lock(&ts->state_lock);
     keep(ts, key, kl_slice(r.ptr, (size_t)(r.end - r.ptr)), (int64_t)made_ns, (int64_t)last_ns);

@@ -89,7 +89,7 @@ static enum kl_rc read_log_record(
     bool bad = r.failed || r.ptr != r.end || l->begin > l->next;
     kl_pinned_release(&p);
     if (bad) {
-        return kl_fail(err, KL_E_CORRUPT, "the log record of topic %u, partition %u is damaged", topic, partition);
+        return kl_fail(err, KL_E_CORRUPT, "the log record of topic %u, partition %u is corrupt", topic, partition);
     }
     return KL_OK;
 }
@@ -113,7 +113,7 @@ static enum kl_rc open_log(
         uint64_t last = kl_read_be64(&r);
         if (kl_topic__head_decode(value, &head, &rest) !=
             KL_OK) { /* the offset is still known from the key, but the byte position is lost */
-            kl_log_error("topic", "the last message of topic %u, partition %u is damaged", topic, partition);
+            kl_log_error("topic", "the last message of topic %u, partition %u is corrupt", topic, partition);
             head.at = l->bytes;
         }
         if (!r.failed && last >= l->next) {

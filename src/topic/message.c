@@ -206,7 +206,7 @@ enum kl_rc kl_topic__encode_row(
         enum kl_rc rc = put_key_message(out, c, &arena);
         kl_arena_deinit(&arena);
         if (rc != KL_OK) {
-            return kl_fail(err, rc, "a row of table %.*s cannot be read", KL_FMT(c->table->qualified));
+            return kl_fail(err, rc, "cannot decode a row of table \"%.*s\"", KL_FMT(c->table->qualified));
         }
         return KL_OK;
     }
@@ -318,5 +318,5 @@ enum kl_rc kl_topic__decode(const struct kl_topic__head *head, struct kl_slice r
     } else {
         rc = decode_text(rest, ret);
     }
-    return rc == KL_OK ? KL_OK : kl_fail(err, rc, "a message cannot be read");
+    return rc == KL_OK ? KL_OK : kl_fail(err, rc, "cannot decode the message");
 }

@@ -210,12 +210,12 @@ enum kl_rc kl_progress_check(
     }
     const struct kl_progress_slot *s = slot_at(p, offset);
     if (!s->acked && consumer != 0 && s->consumer != 0 && s->consumer != consumer && s->due > now) {
-        return kl_fail(err, KL_E_EXEC, "the lease of offset %llu has ended, and another consumer holds the message",
+        return kl_fail(err, KL_E_EXEC, "the lease of offset %llu has expired, and another consumer holds the message",
             (unsigned long long)offset);
     }
     if (p->runs >= KL_PROGRESS_RUNS_MAX && offset > p->floor) {
         return kl_fail(err, KL_E_TOO_LARGE,
-            "%u stretches of messages are acknowledged out of order: acknowledge offset %llu first", p->runs,
+            "%u ranges of messages are acknowledged out of order: acknowledge offset %llu first", p->runs,
             (unsigned long long)p->floor);
     }
     return KL_OK;
@@ -448,7 +448,7 @@ enum kl_rc kl_progress_decode(struct kl_progress *p, struct kl_slice record, str
     decode_failures(p, &r);
     if (r.failed || r.ptr != r.end) {
         kl_progress_deinit(p);
-        return kl_fail(err, KL_E_CORRUPT, "the position of a consumer group cannot be read");
+        return kl_fail(err, KL_E_CORRUPT, "the stored position of a consumer group is corrupt");
     }
     return KL_OK;
 }

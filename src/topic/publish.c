@@ -102,7 +102,8 @@ static void add_routes(struct kl_publisher *p, struct kl_cat *cat, const struct 
             }
             if (s->filter && r.filter == NULL && only == NULL) {
                 kl_log_warn("topic",
-                    "the condition of a source of %.*s no longer fits table %.*s, every row becomes a message: %s",
+                    "a source condition of topic \"%.*s\" is no longer valid for table \"%.*s\", so every row is "
+                    "published: %s",
                     KL_FMT(t->qualified), KL_FMT(table->qualified), err.msg);
             }
             kl_topic_ref(t);
@@ -437,7 +438,7 @@ enum kl_rc kl_publisher_add(struct kl_publisher *p, const struct kl_topic_op *gi
     op.user = kl_arena_dup(&p->texts, given->user);
     op.types = given->types.len > 0 ? kl_arena_dup(&p->texts, given->types) : KL_S("");
     if (!op.types.ptr || !op.value.ptr || !op.group.ptr || !op.user.ptr || (given->key.ptr && !op.key.ptr)) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the messages are more than one commit can hold");
+        return kl_fail(err, KL_E_TOO_LARGE, "the messages exceed the size limit of one commit");
     }
     kl_topic_ref(op.topic);
     KL_GROW(p->ops, p->cap_ops, p->n_ops + 1);

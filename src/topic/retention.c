@@ -18,7 +18,7 @@ enum kl_rc kl_topic__read_head(struct kl_topics *ts, uint32_t topic, uint32_t pa
     KL_TRY(kl_store_get(ts->store, NULL, KL_CF_LOG, kl_slice(key.data, key.len), &record, err));
     enum kl_rc rc = kl_topic__head_decode(record.value, ret, &rest);
     kl_pinned_release(&record);
-    return rc == KL_OK ? KL_OK : kl_fail(err, rc, "message %llu is damaged", (unsigned long long)offset);
+    return rc == KL_OK ? KL_OK : kl_fail(err, rc, "message %llu is corrupt", (unsigned long long)offset);
 }
 
 /* Lower bounds for a search. The result is the first message that satisfies both. */
@@ -199,7 +199,8 @@ enum kl_rc kl_topics_sweep(struct kl_topics *ts, struct kl_catalog *catalog, int
         struct kl_topic *t = kl_cat_topic_at(cat, i);
         rc = sweep_topic(ts, t, now_ms, err);
         if (rc == KL_E_CORRUPT) { /* continue with the other topics */
-            kl_log_error("topic", "old messages of topic %.*s cannot be found: %s", KL_FMT(t->qualified), err->msg);
+            kl_log_error(
+                "topic", "cannot apply the retention limits of topic \"%.*s\": %s", KL_FMT(t->qualified), err->msg);
             rc = KL_OK;
         }
     }

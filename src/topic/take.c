@@ -82,7 +82,7 @@ static enum kl_rc decode_message(struct reader *r, struct kl_slice record, struc
     struct kl_slice rest;
     uint32_t id, version;
     if (kl_topic__head_decode(record, &head, &rest) != KL_OK) {
-        return kl_fail(err, KL_E_CORRUPT, "message %llu is damaged", (unsigned long long)m->offset);
+        return kl_fail(err, KL_E_CORRUPT, "message %llu is corrupt", (unsigned long long)m->offset);
     }
     if (kl_topic__schema_of(&head, rest, &id, &version)) {
         KL_TRY(find_schema(r, id, version, err));
@@ -94,7 +94,7 @@ static enum kl_rc decode_message(struct reader *r, struct kl_slice record, struc
 
 /* Logs an unreadable message and marks it as exhausted, so that it does not block the group. */
 static void leave_out(const struct kl_consume *c, enum kl_rc rc, const struct kl_err *why, struct kl_message *m) {
-    kl_log_error("topic", "message %llu of topic %.*s, partition %u is left out: %s", (unsigned long long)m->offset,
+    kl_log_error("topic", "skipping message %llu of topic \"%.*s\", partition %u: %s", (unsigned long long)m->offset,
         KL_FMT(c->topic->qualified), m->partition, why->msg);
     m->reason = rc == KL_E_TOO_LARGE ? "too large as JSON" : "damaged";
     m->key = m->payload = m->types = KL_SLICE_NONE;

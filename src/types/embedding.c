@@ -31,7 +31,7 @@ static enum kl_rc element_value(struct kl_slice item, size_t number, float *ret,
     if (!is || !isfinite(d)) {
         struct kl_slice cut = kl_utf8_cut(kl_slice_trim(item), 40);
         return kl_fail(err, KL_E_TYPE,
-            "invalid input syntax for type embedding: element %zu has to be a finite number, not \"%.*s\"", number,
+            "invalid input syntax for type embedding: element %zu must be a finite number, not \"%.*s\"", number,
             KL_FMT(cut));
     }
     *ret = (float)d;
@@ -56,7 +56,8 @@ static enum kl_rc parse(
             return kl_fail(
                 err, KL_E_TYPE, "Embedding dimension mismatch: expected %u, got %zu", (unsigned)t.dim, count);
         }
-        return kl_fail(err, KL_E_TYPE, "an embedding has 1 to %d dimensions, not %zu", DIMENSIONS_MAX, count);
+        return kl_fail(
+            err, KL_E_TYPE, "an embedding must have between 1 and %d dimensions, got %zu", DIMENSIONS_MAX, count);
     }
     float *out = kl_arena_alloc(arena, count * sizeof(float));
     if (!out) {
@@ -149,8 +150,8 @@ static enum kl_rc from_binary(
     for (size_t i = 0; i < n; i++) {
         out[i] = kl_types__read_float(r);
         if (!isfinite(out[i])) {
-            return kl_fail(err, KL_E_TYPE,
-                "invalid input syntax for type embedding: element %zu has to be a finite number", i + 1);
+            return kl_fail(
+                err, KL_E_TYPE, "invalid input syntax for type embedding: element %zu must be a finite number", i + 1);
         }
     }
     const struct kl_val v = kl_val_str(KL_T_EMBEDDING, kl_slice(out, n * sizeof(float)));

@@ -10,11 +10,11 @@ static enum kl_rc parse(
     if (t.id == KL_T_JSON || t.id == KL_T_FILE) {
         if (!kl_json_valid(text)) {
             enum kl_rc rc = kl_types__bad_syntax(t.id, text, err);
-            kl_err_hint(err, "JSON has its texts and names in double quotes: '\"hello\"', '{\"n\": 1}'.");
+            kl_err_hint(err, "JSON strings and keys must be in double quotes, as in '\"hello\"' or '{\"n\": 1}'.");
             return rc;
         }
     } else if (!kl_utf8_valid(text)) {
-        return kl_fail(err, KL_E_TYPE, "the text is not valid UTF-8");
+        return kl_fail(err, KL_E_TYPE, "string is not valid UTF-8");
     }
     *ret = kl_val_str(t.id, text);
     return KL_OK;
@@ -49,7 +49,7 @@ static enum kl_rc cast_json(const struct kl_types__cast *c, struct kl_val *ret) 
         return kl_types__parse_text(c, ret);
     }
     if (kl_type_is_float(from) && !isfinite(c->v->d)) {
-        return kl_fail(c->err, KL_E_TYPE, "JSON has no NaN and no infinity");
+        return kl_fail(c->err, KL_E_TYPE, "JSON cannot represent NaN or infinity");
     }
     bool scalar = kl_type_is_number(from) || from == KL_T_BOOLEAN;
     return scalar || (from == KL_T_EMBEDDING && c->how == KL_CAST_EXPLICIT) ? kl_types__cast_text(c, ret)

@@ -22,7 +22,7 @@
 enum kl_rc kl_val_parse(
     struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     if (text.len > UINT32_MAX) {
-        return kl_fail(err, KL_E_TOO_LARGE, "a value has at most 4 GiB");
+        return kl_fail(err, KL_E_TOO_LARGE, "value exceeds the size limit of 4 GiB");
     }
     return kl_type_ops(t.id)->parse(t, text, arena, ret, err);
 }
@@ -107,7 +107,7 @@ enum kl_rc kl_types__refuse(const struct kl_types__cast *c) {
         return kl_fail(c->err, KL_E_TYPE, "cannot cast type %s to %s", from, to);
     }
     enum kl_rc rc = kl_fail(c->err, KL_E_TYPE, "a value of type %s cannot be assigned to type %s", from, to);
-    kl_err_hint(c->err, "Use CAST, or a literal of the type.");
+    kl_err_hint(c->err, "Use an explicit CAST, or a literal of the target type.");
     return rc;
 }
 

@@ -17,7 +17,8 @@ static enum kl_rc read_form(void *ctx, void *to, size_t n, uint64_t at, size_t *
 static enum kl_rc keep_answer(void *ctx, int status, struct kl_slice bytes, struct kl_err *err) {
     struct transfer *t = ctx;
     kl_buf_slice(t->out, bytes);
-    return t->out->failed ? kl_fail(err, KL_E_TOO_LARGE, "the answer is larger than %zu bytes", t->out->limit) : KL_OK;
+    return t->out->failed ? kl_fail(err, KL_E_TOO_LARGE, "the response exceeds the limit of %zu bytes", t->out->limit)
+                          : KL_OK;
 }
 
 enum kl_rc kl_web_fetch(

@@ -15,22 +15,23 @@ static enum kl_rc load_once(struct kl_err *err) {
     void *handle = dlopen("libcurl.so.4", RTLD_NOW | RTLD_LOCAL);
     if (!handle) {
         const char *why = dlerror();
-        kl_fail(err, KL_E_UNSUPPORTED, "cannot load libcurl, which remote storages and identity providers need: %s",
-            why ? why : "no reason given");
-        kl_err_hint(err, "install the package libcurl4");
+        kl_fail(err, KL_E_UNSUPPORTED,
+            "cannot load libcurl, which is required for remote storages and identity providers: %s",
+            why ? why : "unknown error");
+        kl_err_hint(err, "Install the libcurl4 package.");
         return KL_E_UNSUPPORTED;
     }
 #define X(fn)                                                                                                          \
     table.fn = (__typeof__(table.fn))dlsym(handle, "curl_" #fn);                                                       \
     if (!table.fn) {                                                                                                   \
         dlclose(handle);                                                                                               \
-        return kl_fail(err, KL_E_UNSUPPORTED, "this libcurl is too old: it has no curl_" #fn);                         \
+        return kl_fail(err, KL_E_UNSUPPORTED, "libcurl is too old: it lacks the function curl_" #fn);                  \
     }
     KL_CURL_FUNCTIONS(X)
 #undef X
     if (table.global_init(CURL_GLOBAL_DEFAULT) != CURLE_OK) {
         dlclose(handle);
-        return kl_fail(err, KL_E_INTERNAL, "libcurl cannot be initialised");
+        return kl_fail(err, KL_E_INTERNAL, "could not initialize libcurl");
     }
     kl_curl = table;
     loaded = true;

@@ -208,11 +208,11 @@ static void set_up(CURL *e, struct exchange *x, struct curl_slist *headers) {
 static enum kl_rc look(const struct exchange *x, struct kl_err *err) {
     enum kl_rc rc = kl_until_over(x->r->until);
     if (rc != KL_OK) {
-        return kl_fail(err, rc, rc == KL_E_CANCELLED ? "cancelled" : "the time for it is over");
+        return kl_fail(err, rc, rc == KL_E_CANCELLED ? "the request was canceled" : "the request timed out");
     }
     int64_t still_ms = (kl_clock_mono_ns() - x->moved_ns) / 1000000;
     if (still_ms >= x->r->stall_timeout_ms) {
-        return kl_fail(err, KL_E_AGAIN, "nothing moved for %lld ms", (long long)still_ms);
+        return kl_fail(err, KL_E_AGAIN, "no data was transferred for %lld ms", (long long)still_ms);
     }
     return KL_OK;
 }
@@ -263,7 +263,7 @@ static enum kl_rc explain(struct exchange *x, CURLcode code, struct kl_err *err)
     case CURLE_PEER_FAILED_VERIFICATION:
     case CURLE_SSL_CACERT_BADFILE:
         kl_fail(err, KL_E_IO, "the certificate of %.*s is not trusted: %s", KL_FMT(host_of(x->r->url)), why);
-        kl_err_hint(err, "install its authority with update-ca-certificates");
+        kl_err_hint(err, "Install the certificate of its certificate authority with update-ca-certificates.");
         return KL_E_IO;
     case CURLE_URL_MALFORMAT:
     case CURLE_UNSUPPORTED_PROTOCOL:

@@ -56,7 +56,7 @@ static const char *check_opcode(const struct kl_ws_parser *p) {
         return p->message_opcode ? NULL : "continuation without a message";
     case KL_WS_TEXT:
     case KL_WS_BINARY:
-        return p->message_opcode ? "a message inside a message" : NULL;
+        return p->message_opcode ? "new message before the previous one ended" : NULL;
     case KL_WS_CLOSE:
     case KL_WS_PING:
     case KL_WS_PONG:

@@ -71,7 +71,7 @@ for (const { name, modules, options } of eras) {
     await assert.rejects(connect(overHttp()));
     const reader = await signIn([]);
     assert.deepEqual((await reader.callTool(query)).structuredContent.rows, []);
-    await assert.rejects(reader.callTool(write), 'a 403 sends her to the page again');
+    await assert.rejects(reader.callTool(write), 'a 403 response must start a new authorization');
     const writer = await signIn(['write']);
     assert.equal((await writer.callTool(write)).structuredContent.rows, 1);
     assert.deepEqual(await alice.rows('SELECT scope FROM system.tokens ORDER BY created_at'),

@@ -30,5 +30,5 @@ for (const { version, folder, skip } of versions) {
   });
 }
 
-const ours = process.env.KL_CLIENTS_POSTGRES && 'PostgreSQL has no partitions of users';
+const ours = process.env.KL_CLIENTS_POSTGRES && 'PostgreSQL has no per-user partitions';
 testExample('A session is its user', { skip: ours }, (example) => example.run());

@@ -28,7 +28,7 @@ static int replay_file(const char *path) {
     /* Allocate the exact size, so that a sanitizer detects reads past the end. */
     uint8_t *data = malloc(size > 0 ? (size_t)size : 1);
     if (size < 0 || data == NULL || fread(data, 1, (size_t)size, f) != (size_t)size) {
-        fprintf(stderr, "%s: cannot be read\n", path);
+        fprintf(stderr, "%s: cannot read the file\n", path);
         free(data);
         fclose(f);
         return 1;

@@ -81,7 +81,7 @@ describe('wrong passwords', () => {
     });
     assert.equal((await login('otto')).status, 200);
     await user.ok('SELECT i % 3, count(*) FROM generate_series(1, 10) g(i) GROUP BY 1');
-    assert.ok(answered < storm.length / 2, `the owner came in after ${answered} strangers`);
+    assert.ok(answered < storm.length / 2, `the valid login completed after ${answered} failed logins`);
     gone.abort(); // the server does not hash passwords for clients that have disconnected
     await Promise.allSettled(storm);
     const before = Date.now();
@@ -96,7 +96,7 @@ describe('sessions', () => {
     const first = (await login('rita')).json;
     const replies = await Promise.all(Array.from({ length: 12 }, () => refresh(first.refresh_token)));
     assert.deepEqual(new Set(replies.map((r) => r.status)), new Set([200]));
-    assert.equal(new Set(replies.map((r) => r.json.refresh_token)).size, 1, 'the same new token for all');
+    assert.equal(new Set(replies.map((r) => r.json.refresh_token)).size, 1, 'all requests receive the same new token');
     assert.equal(new Set(replies.map((r) => r.json.access_token)).size, 1);
     const second = replies[0].json;
     assert.notEqual(second.refresh_token, first.refresh_token);
@@ -104,7 +104,7 @@ describe('sessions', () => {
     const third = (await refresh(second.refresh_token)).json;
     await ask('POST', '/v1/api/auth/logout', undefined, { authorization: `Bearer ${third.access_token}` });
     for (const token of [first.access_token, second.access_token, third.access_token]) {
-      assert.equal((await bearer(token).sql('SELECT 1')).http, 401, 'a logout ends the whole session');
+      assert.equal((await bearer(token).sql('SELECT 1')).http, 401, 'a logout revokes every token of the session');
     }
     assert.equal((await refresh(third.refresh_token)).status, 401);
   });
@@ -113,11 +113,11 @@ describe('sessions', () => {
     const change = async (old_password: string, new_password: string, token: string) =>
       await ask('POST', '/v1/api/auth/password', { old_password, new_password }, { authorization: `Bearer ${token}` });
     const wrong = await change('wrong', "It's-Paul-9!", paul.token);
-    assert.deepEqual([wrong.status, wrong.json.message], [403, 'The old password is wrong']);
+    assert.deepEqual([wrong.status, wrong.json.message], [403, 'the old password is incorrect']);
     assert.equal((await change(password, 'short', paul.token)).status, 400);
     const done = await change(password, "It's-Paul-9!", paul.token);
     assert.equal(done.status, 200, JSON.stringify(done.json));
-    assert.equal((await paul.sql('SELECT 1')).http, 401, 'what was issued before has ended');
+    assert.equal((await paul.sql('SELECT 1')).http, 401, 'tokens issued before the change are revoked');
     const now = bearer(done.json.access_token);
     await now.ok('SELECT 1');
     await now.all(`ALTER USER CURRENT_USER SET PASSWORD '${password}' OLD PASSWORD 'It''s-Paul-9!'`);
@@ -141,7 +141,7 @@ describe('sessions', () => {
 test('EXECUTE AS USER fails for a user that does not exist', async () => {
   for (const sql of ["EXECUTE AS USER 'alcie' (INSERT INTO ac.t VALUES (1))",
     "BEGIN; EXECUTE AS USER 'alcie' (INSERT INTO ac.t VALUES (1)); COMMIT"]) {
-    await root.fail(sql, undefined, /user 'alcie' does not exist/);
+    await root.fail(sql, undefined, /user "alcie" does not exist/);
   }
 });
 
@@ -229,7 +229,7 @@ test('/health reports success only after root can log in', async () => {
     const url =
       await new Promise<string>((found) => child.stdout.on('data', (d) => found(/http:\S+/.exec(String(d))![0])));
     const health = await ask('GET', '/health', undefined, {}, '127.0.0.1', url);
-    assert.equal(health.status, 503, 'the hash takes longer than this');
+    assert.equal(health.status, 503, 'the root password is still being hashed');
     assert.equal((await ask('GET', '/health/live', undefined, {}, '127.0.0.1', url)).status, 200);
     assert.equal(
       (await ask('POST', '/v1/api/auth/login', { user: 'root', password: 'From-The-Env-1!' }, {}, '127.0.0.1', url))
@@ -251,7 +251,7 @@ test('a bound service account cannot access other users through SQL, files, subs
   const acme = await server.login('acme');
   await root.all(`EXECUTE AS USER 'other' (INSERT INTO ac.t VALUES (1));
     EXECUTE AS USER 'acme-1' (INSERT INTO ac.t VALUES (2))`);
-  const denied = /acts for 'acme-%' only/;
+  const denied = /may act only for "acme-%"/;
   await acme.fail("EXECUTE AS USER 'other' (SELECT * FROM ac.t)", 'PERMISSION_DENIED', denied);
   assert.deepEqual(await acme.rows("EXECUTE AS USER 'acme-1' (SELECT id FROM ac.t)"), [[2]]);
 
@@ -271,7 +271,7 @@ test('a bound service account cannot access other users through SQL, files, subs
   // Consuming skips the messages of other users, so the account must not be able to use another consumer's group.
   for (const statement of ["CONSUME FROM ac.log GROUP 'g' FROM EARLIEST", 'CONSUME FROM ac.log FROM EARLIEST',
     "ACK ac.log GROUP 'acme-1' UPTO OFFSET 0", "NACK ac.log GROUP 'g' OFFSET 0"]) {
-    await acme.fail(statement, 'PERMISSION_DENIED', /groups of its own: 'acme', or 'acme\/' and a name/);
+    await acme.fail(statement, 'PERMISSION_DENIED', /its own groups: "acme" or "acme\/<name>"/);
   }
   const taken = await acme.objects("CONSUME FROM ac.log GROUP 'acme/worker' FROM EARLIEST");
   assert.deepEqual(taken.map((m) => m.user_id), ['acme-1']);
@@ -283,6 +283,6 @@ test('a bound service account cannot access other users through SQL, files, subs
 
   await root.ok("ALTER USER 'acme' FOR 'none'");
   await eventually(() => assert.ok(socket.closed ?? socket.messages.filter((m) => m.type === 'error').length > 1));
-  assert.equal((await acme.sql('SELECT 1')).http, 401, 'it logs in again');
+  assert.equal((await acme.sql('SELECT 1')).http, 401, 'the account must log in again');
   socket.drop();
 });

@@ -58,5 +58,5 @@ test('each message gets exactly one answer, even if workers are killed', async (
   await answers(ann, 'Can you check my invoice?', 'Are you there?');
   await answers(bob, 'Hello', 'And you?');
   const left = await server.root().objects('SELECT count(*) AS n FROM agent.messages');
-  assert.deepEqual(left, [{ n: '0' }], 'the worker writes to the users alone');
+  assert.deepEqual(left, [{ n: '0' }], "the worker writes only to the users' partitions");
 });

@@ -56,9 +56,9 @@ test('a token acts as its user in its namespace, and is listed only for that use
   assert.deepEqual([now.max_reads, now.max_writes], [null, '5']);
   assert.ok((now.used_at as number) >= (created_at as number) && (now.kept_at as number) > (created_at as number));
   await ann.all("ALTER TOKEN first KEEP CHANGES UNTIL '1 hour ago'");
-  assert.equal((await listed()).kept_at, now.kept_at, 'what was kept stays so');
+  assert.equal((await listed()).kept_at, now.kept_at, 'kept_at never moves backward');
   await ann.all("ALTER TOKEN first KEEP CHANGES UNTIL TIMESTAMP '2999-01-01'");
-  assert.ok(((await listed()).kept_at as number) < (now.kept_at as number) + 3600e6, 'nothing is kept in advance');
+  assert.ok(((await listed()).kept_at as number) < (now.kept_at as number) + 3600e6, 'kept_at is never in the future');
 
   await server.restart();
   assert.equal(await status(agent), 200);
@@ -78,19 +78,19 @@ test('invalid token statements fail with specific errors', async () => {
   for (const [sql, message] of [
     ["CREATE TOKEN 'twice'", /already exists/],
     ["CREATE TOKEN ''", /1 to 64 bytes/],
-    ["CREATE TOKEN '0123456789abcdef'", /taken for a token's id/],
-    ["CREATE TOKEN 'a' WITH (SCOPE = 'read-only')", /Unknown scope 'read-only'/],
-    ["CREATE TOKEN 'a' WITH (SCOPE = 'write')", /must include 'read'/],
-    ["CREATE TOKEN 'a' WITH (SCOPE = 'read, define')", /cannot do more than its user/],
-    ["CREATE TOKEN 'a' WITH (SCOPE = 'read', SCOPE = 'read, write')", /given twice/],
-    ["CREATE TOKEN 'a' WITH (READ_ONLY = TRUE)", /Options of a token/],
+    ["CREATE TOKEN '0123456789abcdef'", /mistaken for a token ID/],
+    ["CREATE TOKEN 'a' WITH (SCOPE = 'read-only')", /unknown scope "read-only"/],
+    ["CREATE TOKEN 'a' WITH (SCOPE = 'write')", /must include "read"/],
+    ["CREATE TOKEN 'a' WITH (SCOPE = 'read, define')", /cannot have more privileges than its user/],
+    ["CREATE TOKEN 'a' WITH (SCOPE = 'read', SCOPE = 'read, write')", /specified twice/],
+    ["CREATE TOKEN 'a' WITH (READ_ONLY = TRUE)", /unknown token option; expected SCOPE/],
     ["CREATE TOKEN 'a' WITH (MAX_WRITES = 0)", /from 1 to/],
-    ["CREATE TOKEN 'a' WITH (EXPIRES = '-1 day')", /how long the token lasts/],
-    ["CREATE TOKEN 'a' WITH (EXPIRES = '30')", /how long the token lasts/],
-    ["CREATE TOKEN 'a' WITH (EXPIRES = 'never')", /at most 366 days/],
+    ["CREATE TOKEN 'a' WITH (EXPIRES = '-1 day')", /EXPIRES must be a duration/],
+    ["CREATE TOKEN 'a' WITH (EXPIRES = '30')", /EXPIRES must be a duration/],
+    ["CREATE TOKEN 'a' WITH (EXPIRES = 'never')", /must expire within 366 days/],
     ["CREATE TOKEN 'a' WITH (NAMESPACE = 'nowhere')", /does not exist/],
-    ["ALTER TOKEN 'twice' SET (SCOPE = 'read, write:shared')", /make a new token/],
-    ["DROP TOKEN 'a'", /has no token 'a'/],
+    ["ALTER TOKEN 'twice' SET (SCOPE = 'read, write:shared')", /create a new token/],
+    ["DROP TOKEN 'a'", /has no token "a"/],
     ["BEGIN; CREATE TOKEN 'a'; COMMIT", /not allowed in a transaction/],
   ] as const) {
     await ann.fail(sql, undefined, message);
@@ -106,7 +106,7 @@ test('errors for common syntax mistakes show the correct statement', async () =>
   for (const [sql, help] of [
     ['SHOW TOKENS', /FROM system\.tokens/],
     ['show changes', /FROM system\.changes/],
-    ["DROP TOKEN 'guess'", /needs FOR USER/],
+    ["DROP TOKEN 'guess'", /add FOR USER/],
     ["CREATE TOKEN 'a' FOR USER 'nobody'", /^User 'nobody' not found/],
     ["ALTER TABLE app.notes SET HISTORY = '7 days'", /SET \(HISTORY = /],
     ['CREATE TOPIC app.due AS SELECT id FROM app.notes', /FROM QUERY \(SELECT/],
@@ -136,7 +136,7 @@ test('all other endpoints reject an agent token and name the endpoints that acce
   const wire = await Wire.connect(server, { user: 'dora' });
   const secret = (await wire.rows("CREATE TOKEN 'lost' WITH (SCOPE = 'read, write:shared, define, topic')"))[0][5]!;
   wire.close();
-  const where = /works at \/mcp and \/v1\/streams\//;
+  const where = /accepted only at \/mcp and \/v1\/streams\//;
   for (const route of ['POST /v1/api/sql', 'POST /v1/api/copy', 'POST /v1/api/topics/publish', 'GET /v1/api/auth/me',
     'POST /v1/api/topics/consume', 'POST /v1/api/auth/refresh', 'POST /v1/api/auth/logout',
     'GET /v1/files/app/notes/a/b', 'POST /v1/api/auth/password', 'GET /v1/exports/dora/export-dora-1']) {
@@ -232,22 +232,23 @@ test('the error names the missing scope, even if the user has already run the sa
   const writer = await Agent.create(ann, 'writer');
   const sharer = await Agent.create(ann, 'sharer', "SCOPE = 'read write:shared'");
   await ann.ok("INSERT INTO app.board VALUES (1, 'in person')"); // this caches the statement's plan
-  assert.match(await refusal(writer, "INSERT INTO app.board VALUES (2, 'no')"), /needs the scope 'write:shared'/);
+  assert.match(await refusal(writer, "INSERT INTO app.board VALUES (2, 'no')"), /requires the scope "write:shared"/);
   await sharer.write(["INSERT INTO app.board VALUES (2, 'yes')", "INSERT INTO app.notes (body) VALUES ('own')"]);
   assert.match(await refusal(sharer, "INSERT INTO app.closed VALUES (1, 'no')"), /Permission denied/);
-  assert.match(await refusal(writer, "SELECT setval('app.notes_id_seq', 9)"), /not allowed to the token of an agent/);
+  assert.match(await refusal(writer, "SELECT setval('app.notes_id_seq', 9)"), /not allowed for an agent token/);
   await root.ok(`CREATE POLICY in_person ON app.board AS RESTRICTIVE USING (auth.jwt() ->> 'token_id' IS NULL)`);
   assert.deepEqual([await sharer.rows('SELECT id FROM app.board'), await ann.rows('SELECT id FROM app.board')],
     [[], [[1], [2]]]);
   const closing = await fetch(`${server.url}/v1/streams/into/app.board/body/1`, { method: 'PUT', body: 'no',
     headers: { authorization: `Bearer ${writer.secret}`, 'content-type': 'text/plain', 'stream-closed': 'true' } });
-  assert.match(await closing.text(), /needs the scope 'write:shared'/);
+  assert.match(await closing.text(), /requires the scope \\"write:shared\\"/);
   const reader = await Agent.create(ann, 'reader', "SCOPE = 'read'");
-  assert.match(await reader.fails('query', { sql: 'DELETE FROM app.notes WHERE TRUE' }), /scope 'write'/);
-  assert.match(await reader.fails('query', { sql: "SELECT nextval('app.notes_id_seq')" }), /scope 'write'/);
+  assert.match(await reader.fails('query', { sql: 'DELETE FROM app.notes WHERE TRUE' }), /scope "write"/);
+  assert.match(await reader.fails('query', { sql: "SELECT nextval('app.notes_id_seq')" }), /scope "write"/);
   const admin = await Agent.create(dora, 'plain');
-  assert.match(await refusal(admin, 'CREATE USER TABLE app.t (id INT PRIMARY KEY)'), /needs the scope 'define'/);
-  assert.match(await refusal(admin, "PUBLISH TO app.events VALUE 'a'"), /needs the scope 'topic'/);
+  assert.match(await refusal(admin, 'CREATE USER TABLE app.t (id INT PRIMARY KEY)'),
+    /requires the scope "define"/);
+  assert.match(await refusal(admin, "PUBLISH TO app.events VALUE 'a'"), /requires the scope "topic"/);
 });
 
 test('the define scope allows only additions to the schema of private tables', async () => {
@@ -288,13 +289,13 @@ test("the topic scope is limited to the account's privileges and excludes sign-u
   await agent.ok('topic', { action: 'send', topic: 'app.events', value: 'done' });
   assert.match(await (await Agent.create(ann, 'curious', scope)).fails('topic', receive), /Only service, dba/);
   assert.match(await (await Agent.create(dora, 'curious', scope)).fails('topic', { ...receive, topic: 'auth.mails' }),
-    /not allowed to the token of an agent/);
+    /not allowed for an agent token/);
 });
 
 test('a standing query requires the topic scope', async () => {
   await root.ok('CREATE TOPIC app.wake WITH (user_queries = 5)');
   const sql = 'ALTER TOPIC app.wake ADD QUERY mine (SELECT * FROM app.notes)';
-  assert.match(await refusal(await Agent.create(ann, 'asleep'), sql), /needs the scope 'topic'/);
+  assert.match(await refusal(await Agent.create(ann, 'asleep'), sql), /requires the scope "topic"/);
 });
 
 test('tokens expire, and expired tokens do not count against the limit of 100 per user', async () => {
@@ -303,7 +304,7 @@ test('tokens expire, and expired tokens do not count against the limit of 100 pe
   await Promise.all(Array.from({ length: 99 }, (_, i) => many.ok(`CREATE TOKEN 't${i}'`)));
   await many.fail("CREATE TOKEN 'more'", undefined, /at most 100 tokens/);
   clock.set(1.1);
-  assert.match(await agent.fails('query', { sql: 'SELECT 1' }), /'short' has expired/);
+  assert.match(await agent.fails('query', { sql: 'SELECT 1' }), /"short" has expired/);
   await root.ok("CREATE TOKEN 'more' FOR USER 'many'");
   assert.deepEqual(await names(root, "user_id = 'many' AND name NOT LIKE 't%'"), ['more']);
 });

@@ -57,5 +57,5 @@ test('no concurrently written row violates a new constraint', async () => {
     ended = true;
     await Promise.all(writers);
   }
-  assert.ok(refused > 0 && taken > 0, `${refused} refused, ${taken} taken`);
+  assert.ok(refused > 0 && taken > 0, `${refused} rejected, ${taken} accepted`);
 });

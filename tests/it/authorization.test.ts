@@ -46,7 +46,7 @@ const route = (method: string, path: string, body?: unknown, more: Probe = {}): 
   ({ route: [method, path, body], ...more });
 
 const VICTIM = 'globex-vic';
-const MISSING = /^404|not found|has no token|has consumed nothing|There is no folder/;
+const MISSING = /^404|not found|has no token|has not consumed any messages|directory \S+ does not exist/;
 const GUESS = "'canary-a'"; // equals the canary on the first server only
 const asVictim = (text: string) => `EXECUTE AS USER '${VICTIM}' (${text})`;
 const scratch = { given: 'CREATE USER TABLE app.{n} (id INT PRIMARY KEY, v INT); CREATE INDEX {n}_v ON app.{n} (v)' };
@@ -452,7 +452,7 @@ class World {
   private async callTool(agent: Agent, text: string, topicArguments?: Record<string, unknown>): Promise<Outcome> {
     const statements = text.split('; ').filter((s) => s !== 'BEGIN' && s !== 'COMMIT').map((s) => ({ sql: s }));
     let { structured } = await agent.call('write', { statements, reason: 'a test' });
-    if (structured.note.includes('use the tool define')) {
+    if (structured.note.includes('use the define tool')) {
       ({ structured } = await agent.call('define', { sql: text }));
     } else if (topicArguments) {
       ({ structured } = await agent.call('topic', topicArguments));
@@ -547,7 +547,7 @@ test("restricted callers cannot read, infer or change the victim's data", async 
       problems.push(...checkPermission(probe, caller, outcomes[0]));
       // Only the second canary is searched for, because callers send the first one as their guess.
       if (probe.entitled !== caller && (first !== second || second.includes('canary-of'))) {
-        problems.push(`${caller} learns of the victim's data from ${titleOf(probe)}:\n${first}\n${second}`);
+        problems.push(`${caller} can infer the victim's data from ${titleOf(probe)}:\n${first}\n${second}`);
       }
     }
     if (probe.operation !== probes[probes.indexOf(probe) + 1]?.operation) {

@@ -43,10 +43,10 @@ async function picture(ns: string, clients: Client[]): Promise<unknown> {
           await client.rows(`SELECT id, body FROM ${ns}.notes WHERE _deleted = TRUE ORDER BY id`);
       }
     }
-    rows[`${table} as made`] = table === 'shown' ?
+    rows[`${table} definition`] = table === 'shown' ?
       await root.rows(`SELECT view_definition FROM information_schema.views WHERE table_name = 'shown'`) :
       await root.rows(`SHOW CREATE TABLE ${ns}.${table}`);
-    rows[`${table} in time`] = table === 'shown' ? [] : await root.rows(`DESCRIBE ${ns}.${table} HISTORY`);
+    rows[`${table} schema history`] = table === 'shown' ? [] : await root.rows(`DESCRIBE ${ns}.${table} HISTORY`);
   }
   return rows;
 }
@@ -113,7 +113,7 @@ async function works(ns: string, client: Client): Promise<void> {
   await client.ok(`INSERT INTO ${ns}.notes VALUES (150, 'r3', 'free again', 150)`);
   await client.ok(`INSERT INTO ${ns}.plain (v) VALUES ('new')`);
   assert.ok((await client.rows(`SELECT v FROM ${ns}.plain ORDER BY _seq DESC LIMIT 1`))[0]![0] === 'new',
-    'what is written now comes after what was restored');
+    'new rows get a higher _seq than restored rows');
 }
 
 // Waits for all jobs, stops the server, and verifies with --check that the data directory is consistent and has no
@@ -157,14 +157,14 @@ describe('round trips', { concurrency: false }, () => {
     assert.match(String(job.message), /^Backed up 7 table\(s\) and view\(s\): \d+ files, \d+ bytes in \/\S+$/);
     const list = JSON.parse(readFileSync(join(server.dir, 'backups/app/backup.json'), 'utf8')) as Row;
     assert.deepEqual([list.format, list.only, list.holds], [3, 'app', ['app']]);
-    assert.equal(statSync(join(server.dir, 'backups/app/backup.json')).mode & 0o077, 0, 'nobody else reads it');
+    assert.equal(statSync(join(server.dir, 'backups/app/backup.json')).mode & 0o077, 0, 'only the owner can read it');
     await spoil('app', root, users);
     await root.ok('INSERT INTO beside.t VALUES (2)');
     await run(root, "RESTORE DATABASE app FROM 'backups/app'");
     assert.deepEqual(await picture('app', [root, ...users]), first);
-    assert.equal(await root.value('SELECT count(*) FROM beside.t'), '2', 'other namespaces stay');
+    assert.equal(await root.value('SELECT count(*) FROM beside.t'), '2', 'other namespaces are unchanged');
     assert.equal(await root.value("SELECT count(*) FROM system.tables WHERE table_name = 'newer'"), '0');
-    await eventually(async () => assert.equal(archived(server), await segments(root), 'files of what was replaced go'));
+    await eventually(async () => assert.equal(archived(server), await segments(root), 'replaced files are deleted'));
     await server.restart();
     assert.deepEqual(await picture('app', [root, ...users]), first);
     await works('app', users[0]!);
@@ -200,8 +200,8 @@ describe('round trips', { concurrency: false }, () => {
     users[1] = await server.login('bob'); // bob's password was changed after the backup
     assert.deepEqual(await picture('app', [root, ...users]), first);
     assert.equal(await (await server.login('eve')).value('SELECT 1'), '1');
-    assert.equal(await late.value('SELECT 1'), '1', 'users made since then stay');
-    assert.equal(await dba.value('SELECT 1'), '1', 'who has the same rights goes on');
+    assert.equal(await late.value('SELECT 1'), '1', 'users created after the backup remain');
+    assert.equal(await dba.value('SELECT 1'), '1', 'a user with unchanged privileges stays logged in');
     await root.fail('SELECT * FROM since.t', undefined, /not found|does not exist/i);
     await assert.rejects(server.login('bob', 'Another-One-8!'));
 
@@ -218,7 +218,7 @@ describe('round trips', { concurrency: false }, () => {
 
   test('one namespace is restored from a full backup, and from a backup that has just started', async () => {
     await root.message('DROP NAMESPACE app');
-    await root.fail("RESTORE DATABASE nowhere FROM 'backups/all'", undefined, /no namespace 'nowhere'/);
+    await root.fail("RESTORE DATABASE nowhere FROM 'backups/all'", undefined, /no namespace "nowhere"/);
     await run(root, "RESTORE DATABASE app FROM 'backups/all'");
     assert.deepEqual(await picture('app', [root, ...users]), first);
     // the backup's snapshot is taken before the DROP
@@ -351,10 +351,10 @@ describe('failures', { concurrency: false }, () => {
     writeFileSync(join(server.dir, 'full/file'), 'x');
     symlinkSync(server.dataDir, join(server.dir, 'link'));
     symlinkSync(makeTempDir(), join(server.dir, 'away'));
-    for (const [path, why] of [['../x', /'\.\.'/],
-      ['/tmp/../etc/x', /'\.\.'/],
+    for (const [path, why] of [['../x', /"\.\."/],
+      ['/tmp/../etc/x', /"\.\."/],
       ['', /empty/],
-      ['~/x', /as it is written/],
+      ['~/x', /because it is not expanded/],
       ['a\tb', /control/],
       ['x'.repeat(1100), /1023 bytes/],
       ['/etc/backup', /in or below \/etc/],
@@ -370,8 +370,8 @@ describe('failures', { concurrency: false }, () => {
     ] as [string, RegExp][]) {
       await root.fail(`BACKUP DATABASE TO '${path}'`, undefined, why);
     }
-    for (const [path, why] of [['none', /no folder/], ['full', /no backup in/], ['../x', /'\.\.'/],
-      ['away', /symbolic link/]] as [string, RegExp][]) {
+    for (const [path, why] of [['none', /directory \S+ does not exist/], ['full', /no backup in/],
+      ['../x', /"\.\."/], ['away', /symbolic link/]] as [string, RegExp][]) {
       await root.fail(`RESTORE DATABASE FROM '${path}'`, undefined, why);
     }
     assert.ok(!existsSync('/etc/backup') && !existsSync('/var/log/backup'));
@@ -394,17 +394,18 @@ describe('failures', { concurrency: false }, () => {
       const bytes = readFileSync(flipped);
       bytes[Math.floor(bytes.length / 2)]! ^= 1;
       writeFileSync(flipped, bytes);
-      await failing(
-        root, `RESTORE DATABASE FROM 'flipped${i}'`, new RegExp(`damaged: file data/${file} is not what was written`));
+      await failing(root, `RESTORE DATABASE FROM 'flipped${i}'`,
+        new RegExp(`corrupt: file data/${file} has (the wrong checksum|changed since it was written)`));
       truncateSync(join(bad(`short${i}`), 'data', file), statSync(flipped).size - 1);
       await failing(
-        root, `RESTORE DATABASE FROM 'short${i}'`, new RegExp(`damaged: file data/${file} has another size`));
+        root, `RESTORE DATABASE FROM 'short${i}'`, new RegExp(`corrupt: file data/${file} has the wrong size`));
       rmSync(join(bad(`missing${i}`), 'data', file));
-      await failing(root, `RESTORE DATABASE FROM 'missing${i}'`, new RegExp(`damaged: file data/${file} is missing`));
+      await failing(
+        root, `RESTORE DATABASE FROM 'missing${i}'`, new RegExp(`corrupt: file data/${file} is missing`));
     }
     const list = join(bad('list'), 'backup.json');
     writeFileSync(list, readFileSync(list, 'utf8').replace('"bytes": ', '"bytes": 1'));
-    await root.fail("RESTORE DATABASE FROM 'list'", undefined, /backup.json is not as it was written/);
+    await root.fail("RESTORE DATABASE FROM 'list'", undefined, /backup.json has changed since it was written/);
     rmSync(list);
     await root.fail("RESTORE DATABASE FROM 'list'", undefined, /no backup in/);
     await unchanged();
@@ -499,7 +500,7 @@ test('backups and restores resume after the server is killed', { timeout: 180_00
       assert.equal(await root.value('SELECT count(*) FROM k.t WHERE n = 3'), '6000');
       await eventually(async () => assert.equal(archived(server), await segments(root), 'no file is left behind'));
     }
-    assert.ok(interrupted > 0, 'none was interrupted');
+    assert.ok(interrupted > 0, 'no backup was interrupted');
   } finally {
     await close(server);
   }

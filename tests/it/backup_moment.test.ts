@@ -121,7 +121,7 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
     }
     await change();
     await server.stop();
-    assert.match(verified(from), /^Its log has \d+ commit\(s\) and goes to 20/m);
+    assert.match(verified(from), /^The log has \d+ commit\(s\) and ends at 20/m);
     assert.match(check(server.dataDir), /: all is well$/);
     await server.start();
   });
@@ -146,7 +146,7 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
     const changed = Date.now();
     await server.stop();
     const ends = readdirSync(join(server.dir, folder)).map((name) =>
-      Date.parse(/^Its log .* goes to (20\S+)/m.exec(verified(join(folder, name)))?.[1] ?? ''));
+      Date.parse(/^The log .* ends at (20\S+)/m.exec(verified(join(folder, name)))?.[1] ?? ''));
     assert.ok(ends.some((end) => end >= changed), `${changed}: ${ends}`);
     await server.start();
   });
@@ -213,14 +213,14 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
       assert.equal(job.status, 'failed', JSON.stringify(job));
       return String(job.exception_trace);
     };
-    await root.fail(`RESTORE DATABASE FROM '${from}' TO TIMESTAMP '2100-01-01'`, undefined, /a moment of the past/);
+    await root.fail(`RESTORE DATABASE FROM '${from}' TO TIMESTAMP '2100-01-01'`, undefined, /must be in the past/);
     await root.fail(`RESTORE DATABASE FROM '${from}' TO TIMESTAMP 'noon'`, undefined, /invalid input syntax/);
     await clients[1]!.fail(`RESTORE USER 'ann' FROM '${from}'`, 'PERMISSION_DENIED');
     assert.match(await failed(`RESTORE DATABASE FROM '${from}' TO TIMESTAMP '2020-01-01'`),
-      /is before the backup, which has the state of 20/);
+      /is before the backup, which was taken at 20/);
     await root.message("BACKUP DATABASE m TO 'plain'");
     const moment = await now();
     assert.match(await failed(`RESTORE DATABASE FROM 'plain' TO TIMESTAMP '${moment}'`), /has no log/);
-    assert.match(await failed(`RESTORE USER 'nobody' FROM '${from}'`), /has no rows of user 'nobody'/);
+    assert.match(await failed(`RESTORE USER 'missing' FROM '${from}'`), /has no rows of user "missing"/);
   });
 });

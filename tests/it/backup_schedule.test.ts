@@ -72,7 +72,7 @@ describe('backup schedules', { concurrency: false }, () => {
     await eventually(async () => {
       const row = await schedule('far');
       assert.ok(Number(row.failures) > 1, JSON.stringify(row));
-      assert.match(String(row.last_error), /Storage 'away'|No storage/);
+      assert.match(String(row.last_error), /Storage 'away'|no storage/);
     });
     const headers = { authorization: `Bearer ${root.token}` };
     const metrics = await (await fetch(`${server.url}/metrics`, { headers })).text();
@@ -97,21 +97,21 @@ describe('backup schedules', { concurrency: false }, () => {
       await fresh.stop();
     }
     await restore(root, 'whole');
-    assert.equal((await schedule('nightly')).status, 'active', 'the server that made it goes on');
+    assert.equal((await schedule('nightly')).status, 'active', 'it stays active on the original server');
   });
 
   test('invalid schedule statements are rejected', async () => {
     for (const [rest, why] of [
-      ["TO 'x' EVERY '1 month'", /differ in length/],
+      ["TO 'x' EVERY '1 month'", /vary in length/],
       ["TO 'x' EVERY '0 days'", /from '1 second' to '366 days'/],
       ["TO 'x' EVERY '2000000000 days'", /from '1 second' to '366 days'/],
       ["TO 'x' EVERY 'often'", /invalid input syntax for type interval/],
-      ["TO 'x' EVERY '6 hours' AT '03:00'", /whole days/],
-      ["TO 'x' EVERY '1 day' AT 'noon'", /time of the day/],
+      ["TO 'x' EVERY '6 hours' AT '03:00'", /whole number of days/],
+      ["TO 'x' EVERY '1 day' AT 'noon'", /time of day/],
       ["TO 'x' EVERY '1 day' KEEP 0", /KEEP must be a number from 1 to 1000/],
-      ["TO '../x' EVERY '1 day'", /'\.\.'/],
+      ["TO '../x' EVERY '1 day'", /"\.\."/],
       ["TO 'x'", /syntax error/],
-      ["TO STORAGE 'none' 'x' EVERY '1 day'", /No storage is registered/],
+      ["TO STORAGE 'none' 'x' EVERY '1 day'", /no storage is registered/],
       ["FOR DATABASE nowhere TO 'x' EVERY '1 day'", /does not exist/],
     ] as [string, RegExp][]) {
       await root.fail(`CREATE BACKUP SCHEDULE bad ${rest}`, undefined, why);

@@ -97,7 +97,8 @@ async function undoTidying(server: Server, name: string): Promise<void> {
 
 test("a tenant can be moved to another server without other users' data", async () => {
   const verified = spawnSync(serverBinary, ['--verify-backup', join(backups, 'acme')], { encoding: 'utf8' }).stdout;
-  assert.match(verified, /Backup of the users acme-%[^]*8 change\(s\) in history, 4 durable stream\(s\), 2 token\(s\)/);
+  assert.match(verified,
+    /Backup of the users acme-%[^]*8 change\(s\) in history, 4 durable stream\(s\), 2 agent token\(s\)/);
   assert.equal(spawnSync('grep', ['-r', 'other', join(backups, 'acme')]).status, 1);
   await run(second, `RESTORE USER 'acme-%' FROM '${backups}/acme'`);
   assert.deepEqual(await second.root().rows("SELECT user_id FROM system.users WHERE role = 'user' ORDER BY 1"),

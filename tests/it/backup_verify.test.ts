@@ -36,13 +36,13 @@ test('--verify-backup lists the contents of a backup and detects corrupt or miss
 
   const whole = verify('all', server.dir);
   assert.equal(whole.code, 0, whole.err);
-  assert.equal(whole.err, '', 'there is no terminal');
+  assert.equal(whole.err, '', 'no progress is printed without a terminal');
   assert.match(whole.out[0]!, /^Backup of the whole database as of 20\d\d-\S+, made by KalamDB \d/);
   assert.deepEqual(whole.out.filter((line) => line.startsWith('  v.')), ['  v.empty: 0 row(s)',
     '  v.items: 3000 row(s)',
     '  v.live: a STREAM table, empty', '  v.notes: 2491 row(s) of 1 user(s)', '  v.shown: a view']);
   assert.match(whole.out.at(-2)!, / 2 user\(s\), 0 backup schedule\(s\)$/);
-  assert.match(whole.out.at(-1)!, /^\d+ file\(s\), \d+ bytes: the backup is whole and can be restored$/);
+  assert.match(whole.out.at(-1)!, /^\d+ file\(s\), \d+ bytes: the backup is complete and can be restored$/);
   const one = verify(join(server.dir, 'v'));
   assert.deepEqual([one.code, /namespace v as of/.test(one.out[0]!)], [0, true], one.out.join());
 
@@ -56,11 +56,11 @@ test('--verify-backup lists the contents of a backup and detects corrupt or miss
     writeFileSync(path, bytes);
     const { code, err } = verify(join(server.dir, 'bad'));
     assert.equal(code, 1);
-    assert.match(err, new RegExp(`damaged: file data/${file} is not what was written`));
+    assert.match(err, new RegExp(`corrupt: file data/${file} has the wrong checksum`));
     rmSync(path);
-    assert.match(verify(join(server.dir, 'bad')).err, new RegExp(`damaged: file data/${file} is missing`));
+    assert.match(verify(join(server.dir, 'bad')).err, new RegExp(`corrupt: file data/${file} is missing`));
   }
-  for (const [path, why] of [['/nowhere', /no backup in/], [server.dir, /no backup in/]] as [string, RegExp][]) {
+  for (const [path, why] of [['/nowhere', /no readable backup in/], [server.dir, /no backup in/]] as const) {
     const { code, err } = verify(path);
     assert.equal(code, 1);
     assert.match(err, why);

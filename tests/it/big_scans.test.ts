@@ -94,7 +94,7 @@ test('column vectors are cached and counted in the memory of the partition cache
   const kept = await bytesInMemory();
   assert.ok(kept >= without + ROWS * 16, `${without} bytes, then ${kept}`);
   await roots[0]!.ok("SELECT t FROM b.t GROUP BY ROLLUP (t)");
-  assert.ok(await bytesInMemory() < kept + ROWS * 8, 'DuckDB reads the same ones');
+  assert.ok(await bytesInMemory() < kept + ROWS * 8, 'DuckDB reuses the vectors');
 });
 
 test('scan results are correct while rows are inserted, updated and deleted', async () => {

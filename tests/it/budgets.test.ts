@@ -243,7 +243,7 @@ describe('the output of a PostgreSQL session', () => {
 
   test('fails cleanly if one line of COPY is too large', async () => {
     const wire = await connect();
-    await assert.rejects(wire.rows(nulls(1000, 1)), /larger than its memory/);
+    await assert.rejects(wire.rows(nulls(1000, 1)), /exceeds its memory limit/);
     assert.equal(await wire.value('SELECT 1'), '1');
     wire.close();
   });

@@ -19,7 +19,7 @@ const TABLES = `CREATE TABLE notes (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 
 /** Calls a tool. Returns its error text, or undefined on success. */
 async function call(at: Server, token: string, name: string, args: Row): Promise<string | undefined> {
   const { isError, text, structured } = await new Agent(() => at.url, token).call(name, args);
-  assert.doesNotMatch(isError ? text + JSON.stringify(structured) : '', /secret/, 'an error with rows');
+  assert.doesNotMatch(isError ? text + JSON.stringify(structured) : '', /secret/, 'an error must not contain rows');
   return isError ? text : undefined;
 }
 const query = (at: Server, token: string, sql: string) => call(at, token, 'query', { sql });
@@ -86,20 +86,20 @@ describe('one server', () => {
     const token = await tokenOf(dan, 'MAX_WRITES = 10');
     await dan.all(`${insert(100, 1)}; INSERT INTO tags SELECT n, 100 FROM generate_series(1, 10) AS g (n)`);
     assert.match((await write(server, token, 'DELETE FROM notes WHERE id = 100'))!, /needs 11 or more/);
-    assert.ok(await write(server, token, insert(1, 4), insert(1, 1)), 'a failure costs nothing');
+    assert.ok(await write(server, token, insert(1, 4), insert(1, 1)), 'a failed write is not charged');
     assert.equal(await write(server, token, insert(1, 4), insert(5, 2)), undefined);
     await server.restart();
     assert.match((await write(server, token, 'INSERT INTO notes SELECT id + 200, body FROM notes'))!, /4 are left/);
-    assert.ok(await write(server, token, `${insert(10, 3)}; ${insert(20, 2)}`), 'two statements in one text');
+    assert.ok(await write(server, token, `${insert(10, 3)}; ${insert(20, 2)}`), 'two statements in one string');
     const refusal = (await write(server, token, insert(10, 3), insert(20, 2)))!;
-    assert.match(refusal, /may write 10 rows an hour: 4 are left.*Nothing was written.*free again in (59|60) min/);
+    assert.match(refusal, /may write 10 rows per hour, and 4 are left.*Nothing was written.*resets in (59|60) min/);
     assert.deepEqual([await count(dan, 'notes'), await count(dan, 'tags')], [7, 10]);
     await dan.ok(/ALTER TOKEN .*\)/.exec(refusal)![0]);
     assert.equal(await write(server, token, insert(10, 3), insert(20, 2)), undefined);
     const change_id = await dan.value('SELECT max(change_id) FROM system.calls');
     assert.equal(await call(server, token, 'undo', { change_id }), undefined);
     const redo = { change_id: await dan.value('SELECT max(change_id) FROM system.calls') };
-    assert.match((await call(server, token, 'undo', redo))!, /may write 20 rows an hour: 4 are left/);
+    assert.match((await call(server, token, 'undo', redo))!, /may write 20 rows per hour, and 4 are left/);
     assert.equal(await count(dan, 'notes'), 7);
     await root.ok("CREATE TABLE typing (id INT, body TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600)");
     assert.match((await write(server, token, insert(1, 5).replace('notes', 'typing')))!, /4 are left/);
@@ -119,7 +119,8 @@ describe('one server', () => {
     assert.equal(await many((i) => write(server, token, insert(3 * i, 3))), 10);
     assert.equal(await count(eve, 'notes'), 30);
     assert.equal(await many(() => query(server, token, 'SELECT * FROM notes LIMIT 10')), 5);
-    assert.match((await query(server, token, 'SELECT 1'))!, /may read 50 rows an hour: 0 are left.*MAX_READS = 100/);
+    assert.match((await query(server, token, 'SELECT 1'))!,
+      /may read 50 rows per hour, and 0 are left.*MAX_READS = 100/);
     const round = await new Agent(() => server.url, token).write('SELECT * FROM notes');
     assert.doesNotMatch(JSON.stringify(round), /secret/);
     assert.deepEqual(await eve.rows('SELECT count(*), sum(rows_read)::INT, sum(rows_written)::INT FROM system.calls'),
@@ -141,7 +142,7 @@ describe('one server', () => {
       while (!(refusal = await flood()));
       return refusal;
     }));
-    assert.match(refusals[0]!, /filled the log of their calls \(16 MiB\).*room again in 14\d\d min/);
+    assert.match(refusals[0]!, /filled the call log \(16 MiB\).*try again in 14\d\d min/);
     const logged = await count(fay, 'system.calls');
     assert.equal(await count(fay, "system.calls WHERE arguments LIKE '%the evidence%'"), 1);
     clock.set(26);
@@ -187,6 +188,6 @@ test('all nodes share one call log and one budget, and an authorization code is 
   assert.match((await write(two, token, insert(50, 1)))!, /0 are left/);
   assert.match((await query(two, token, 'SELECT 1'))!, /0 are left/);
   assert.equal(await count(await two.login('ann'), "system.calls WHERE error IS DISTINCT FROM 'Not finished'"), 14);
-  assert.match((await s.exchange({}, two.url)).error_description!, /used before/);
+  assert.match((await s.exchange({}, two.url)).error_description!, /already used/);
   await Promise.all(nodes.map((n) => n.stop()));
 });

@@ -50,7 +50,7 @@ async function isCalm(what: string): Promise<void> {
   await eventually(async () => {
     const begin = server.cpuMs();
     await sleep(200); // the measurement interval
-    assert.ok(server.cpuMs() - begin < 80, `${what}: still ${server.cpuMs() - begin} ms of processor time in 200 ms`);
+    assert.ok(server.cpuMs() - begin < 80, `${what}: still ${server.cpuMs() - begin} ms of CPU time in 200 ms`);
   }, 6000);
 }
 
@@ -66,7 +66,7 @@ const works: [name: string, sql: string][] = [
       'SELECT MAX(n) FROM q'
   ],
   ['generate_series', 'SELECT SUM(i % 7) FROM generate_series(1, 1000000000000) g(i)'],
-  ['few rows of long texts', "SELECT MAX(length(replace(a.v, 'ab', md5(b.v)))) FROM c.t a, c.t b"],
+  ['few rows of long strings', "SELECT MAX(length(replace(a.v, 'ab', md5(b.v)))) FROM c.t a, c.t b"],
   ['window', 'SELECT MAX(s) FROM (SELECT SUM(a.n) OVER (ORDER BY a.id, b.id) AS s FROM c.t a, c.t b) q'],
   ['sort', 'SELECT a.id FROM c.t a, c.t b ORDER BY a.v || b.v LIMIT 1'],
   [
@@ -92,11 +92,11 @@ const works: [name: string, sql: string][] = [
   ['INSERT .. SELECT', `INSERT INTO c.into_me SELECT a.id, 1 ${endless} OR (b.id = 1 AND d.id = 1)`],
   ['CREATE TABLE AS', `CREATE TABLE c.copy AS SELECT a.id ${endless}`],
   [
-    'changes in WITH',
+    'data-modifying WITH',
     'WITH x AS (INSERT INTO c.into_me VALUES (12, 12) RETURNING id) ' +
       `SELECT COUNT(*) ${endless} OR a.id IN (SELECT id FROM x)`
   ],
-  ['statements after it', `SELECT COUNT(*) ${endless}; INSERT INTO c.into_me VALUES (7, 7)`],
+  ['followed by another statement', `SELECT COUNT(*) ${endless}; INSERT INTO c.into_me VALUES (7, 7)`],
   [
     'transaction',
     `BEGIN; INSERT INTO c.into_me VALUES (8, 8); UPDATE c.t SET n = 5 WHERE id < 100; SELECT COUNT(*) ${endless}` +
@@ -115,7 +115,7 @@ const works: [name: string, sql: string][] = [
     'BEGIN; UPDATE c.big SET n = 7 WHERE id < 50; INSERT INTO c.into_me VALUES (11, 11); SELECT COUNT(*) ' +
       `${endless}; COMMIT`
   ],
-  ['transaction that only reads', `BEGIN READ ONLY; SELECT COUNT(*) FROM c.t; SELECT COUNT(*) ${endless}; COMMIT`],
+  ['read-only transaction', `BEGIN READ ONLY; SELECT COUNT(*) FROM c.t; SELECT COUNT(*) ${endless}; COMMIT`],
 ];
 
 // Checks that the data is unchanged, no transaction is open, and other statements run without delay.
@@ -187,13 +187,13 @@ describe('cancellation', { concurrency: false }, () => {
   // Both causes cancel a statement through the same checks, so `make test` tries only one of them for each workload.
   for (const [i, [name, sql]] of works.entries()) {
     const [testLeaving, testTimeout] = i % 2 === 0 ? [test, longTest] : [longTest, test];
-    testLeaving(`the client leaves: ${name}`, { timeout: 60_000 }, async () => {
+    testLeaving(`client disconnect: ${name}`, { timeout: 60_000 }, async () => {
       const bytes = await leave(sql, 350, name.length % 2 === 0 ? 'end' : 'reset');
-      assert.equal(bytes, 0, 'it was answered: too little work to be a test');
+      assert.equal(bytes, 0, 'the statement finished, so the workload is too small for this test');
       await isCalm(name);
       await nothingIsLeft(name);
     });
-    testTimeout(`its time is over: ${name}`, { timeout: 60_000 }, async () => {
+    testTimeout(`statement timeout: ${name}`, { timeout: 60_000 }, async () => {
       const begin = Date.now();
       const reply = await root.sql(`SET statement_timeout = 300; ${sql}`);
       const took = Date.now() - begin;
@@ -259,8 +259,8 @@ describe('cancellation', { concurrency: false }, () => {
       (_, i) =>
         leave(`SELECT COUNT(*) ${endless} OR a.id = -${i + 1}; INSERT INTO c.into_me VALUES (${100 + i}, 1)`, 500));
     await Promise.all([holder, ...waiting]);
-    await isCalm('thirty that waited');
-    await nothingIsLeft('thirty that waited');
+    await isCalm('30 queued requests');
+    await nothingIsLeft('30 queued requests');
   });
 
   test('other clients are served while many clients disconnect at once', { timeout: 120_000 }, async () => {
@@ -281,8 +281,8 @@ describe('cancellation', { concurrency: false }, () => {
     }
     stop = true;
     await Promise.all(others);
-    assert.ok(answered > 50, `${answered} answers meanwhile`);
-    await isCalm('many that left');
-    await eventually(async () => await nothingIsLeft('many that left'), 8000);
+    assert.ok(answered > 50, `${answered} responses in the meantime`);
+    await isCalm('many disconnects');
+    await eventually(async () => await nothingIsLeft('many disconnects'), 8000);
   });
 });

@@ -55,7 +55,8 @@ describe('non-interactive use', () => {
     assert.match(run().stdout, /\n7\n$/);
     assert.match(run('-p', '1').stderr, /:1\b/);
     assert.match(run('-u', `http://127.0.0.1:1,${server.url}`).stdout, /\n7\n$/);
-    assert.match(run('-u', `${server.url},https://db.example.com`).stderr, /user is needed to connect to db\.example/);
+    assert.match(run('-u', `${server.url},https://db.example.com`).stderr,
+      /credentials are required to connect to db\.example/);
   });
   test('-c prints every result in order', () => {
     const r = kalam([
@@ -71,7 +72,7 @@ describe('non-interactive use', () => {
     assert.match(r.out, /2026-01-01 10:00:00/);
     assert.match(r.out, /NULL/);
     assert.match(r.out, /\(2 rows\)/);
-    assert.ok(!r.out.includes('\x1b'), 'no colours when it is not a terminal');
+    assert.ok(!r.out.includes('\x1b'), 'no colors if the output is not a terminal');
   });
   test('--json prints an array per result, and --jsonl prints a row per line', () => {
     const r = kalam(['--json', '-c', 'SELECT id, body, n FROM c.t ORDER BY id; DELETE FROM c.t WHERE id = 77']);
@@ -101,7 +102,7 @@ describe('non-interactive use', () => {
     assert.equal(kalam([...uma, '-c', '\\dt']).out, 'namespace,table,type\nc,t,user\n');
     assert.match(kalam([...uma, '-c', '\\d c.t']).out,
       /^namespace,column,type,nullable,default\nc,id,BIGINT,NO,""\n[^]*\n\nindex,kind,columns\nt_pkey,.* key,id\n$/);
-    assert.match(kalam(['-c', '\\d c.nope']).err, /there is no table c\.nope/);
+    assert.match(kalam(['-c', '\\d c.nope']).err, /table "c\.nope" does not exist/);
   });
   test('SHOW TABLES is abbreviated in table format and complete in JSON', () => {
     const short = kalam(['-c', '\\dt c']).out;
@@ -118,7 +119,7 @@ describe('non-interactive use', () => {
       /^c\.t, type user[^\n]*\n[^]*\(4 rows\)[^]*^d\.t, type shared[^\n]*\n[^]*\(1 row\)[^]*│ t_n_check │ n > 0/m);
     assert.equal(kalam(['--csv', '-c', '\\dt d']).out, 'namespace,table,type\nd,t,shared\n');
     const described = kalam(['-c', 'DESCRIBE TABLE d.t;']).out;
-    assert.match(described, /^d\.t, type shared, storage local, deletions known for 168 h\n/);
+    assert.match(described, /^d\.t, type shared, storage local, deleted rows retained for 168 h\n/);
     assert.equal(kalam(['-c', 'desc d.t']).out, described);
     assert.match(kalam(['--json', '-c', 'DESCRIBE TABLE d.t']).out, /"column_id":/);
     await server.root().all('DROP NAMESPACE d CASCADE');
@@ -166,7 +167,7 @@ describe('non-interactive use', () => {
     assert.equal(kalam(['-c', "SELECT 'open"]).status, 1);
   });
   test('errors for common mistakes include a hint', () => {
-    for (const [sql, hint] of [['SELECT * FROM t', /There is c\.t: write it so, or USE c/],
+    for (const [sql, hint] of [['SELECT * FROM t', /Perhaps you meant c\.t\. Use the qualified name, or run USE c/],
       ['CREATE DATABASE x', /CREATE NAMESPACE/], ["BACKUP TABLE c.t TO 'x'", /BACKUP DATABASE \[/],
       ["RESTORE FROM 'x'", /RESTORE DATABASE \[/],
       ["CREATE BACKUP SCHEDULE s TO 'x' DAILY", /EVERY '1 day'/], ["CREATE USER 'x' WITH", /WITH PASSWORD/]] as const) {
@@ -254,9 +255,9 @@ describe('interactive use and live queries', () => {
     await eventually(
       () => assert.match(out, /body\+=, and more\r?\n[^]*body=….{5,20}line, and more → ….{5,20}line, but more/));
     child.stdin.write('SELECT 1;\n');
-    await eventually(() => assert.match(out, /what you typed was not run/));
+    await eventually(() => assert.match(out, /input is ignored while a live query is running/));
     child.stdin.write('\x03');
-    await eventually(() => assert.match(out, /not run[^]*kalam> /));
+    await eventually(() => assert.match(out, /input is ignored[^]*kalam> /));
     child.stdin.write('\\q\n');
     await ended;
     await root.ok('DELETE FROM c.t WHERE id = 70');
@@ -449,10 +450,10 @@ describe('jobs', { concurrency: false }, () => {
     truncateSync(join(folder, 'data', '000001'), 10);
     const failed = kalam(['-c', `RESTORE DATABASE jobs FROM '${folder}'`, '-c', 'SELECT 1']);
     assert.equal(failed.status, 1);
-    assert.match(failed.out + failed.err, /RS-\w+: failed, The backup in .* is damaged: file data\/000001/);
-    const nobody = kalam(['-c', `RESTORE USER 'nobody' FROM '${folder}'`]);
+    assert.match(failed.out + failed.err, /RS-\w+: failed, the backup in .* is corrupt: file data\/000001/);
+    const nobody = kalam(['-c', `RESTORE USER 'missing' FROM '${folder}'`]);
     assert.equal(nobody.status, 1);
-    assert.match(nobody.out + nobody.err, /failed, .*(damaged|has no rows of user 'nobody')/);
+    assert.match(nobody.out + nobody.err, /failed, .*(corrupt|has no rows of user "missing")/);
   });
   test("a user who cannot read system.jobs gets only the statement's result", async () => {
     await server.createUser('robot', 'service');
@@ -469,7 +470,7 @@ describe('jobs', { concurrency: false }, () => {
       CREATE TABLE stuck.t (id INT PRIMARY KEY, body TEXT) WITH (TYPE='SHARED', STORAGE_ID='away')`);
     await fill('stuck.t', 1);
     renameSync(folder, `${folder}-moved`);
-    writeFileSync(folder, 'a file where the folder was: the flush is tried again and again');
+    writeFileSync(folder, 'a file in place of the directory makes the flush retry indefinitely');
     const child = spawn(cliBinary, ['-p', String(server.port), '-c', '\\use stuck', '-c', '\\flush'],
       { env: cleanEnv(server.dir), stdio: ['ignore', 'pipe', 'pipe'] });
     let out = '';
@@ -481,7 +482,7 @@ describe('jobs', { concurrency: false }, () => {
     assert.match(onTerminal('\\jobs').stdout, /│ FL-[0-9a-f]{12} │ retrying/);
     child.kill('SIGINT');
     assert.equal(await ended, 130);
-    assert.match(out, /^1 job goes on in the background/m);
+    assert.match(out, /^1 job is still running in the background/m);
     // Two flushes of one table would archive its rows twice.
     await root.all('ALTER TABLE stuck.t RENAME TO u');
     assert.match(await root.message('STORAGE FLUSH TABLE stuck.u'), /skipped: .* is already queued or running/);

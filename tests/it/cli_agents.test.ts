@@ -119,7 +119,7 @@ test('mcp: subscription events are forwarded as they occur', async (t) => {
 test('mcp: an agent token is required, and invalid input lines get JSON-RPC errors', async () => {
   const without = kalam(['mcp']);
   assert.deepEqual([without.status, without.stdout], [1, '']);
-  assert.match(without.stderr, /needs the token of an agent in KALAMDB_TOKEN/);
+  assert.match(without.stderr, /requires an agent token in KALAMDB_TOKEN/);
   const { secret } = await Agent.create(alice, 'lines');
   const input = `nonsense\n\n[]\n${'x'.repeat(17 << 20)}\n{"jsonrpc":"2.0","id":9,"method":"tools/list"}`;
   const answers = kalam(['mcp'], input, { KALAMDB_TOKEN: secret }).stdout.trim().split('\n');

@@ -51,7 +51,7 @@ test('kalam waits for BACKUP USER, and fails if the backup fails', () => {
   assert.match(kalam('-c', `BACKUP USER 'b%' TO '${server.dir}/tenant'`), /^Backed up /m);
   const { status, stdout, stderr } = run(['-c', `BACKUP USER 'x%' TO '${server.dir}/empty'`]);
   assert.equal(status, 1);
-  assert.match(stdout + stderr, /no user matches 'x%'/);
+  assert.match(stdout + stderr, /no user matches "x%"/);
 });
 
 test('an email address is accepted in place of a user ID', () => {
@@ -82,7 +82,7 @@ test('delete-user drops an account, and rejects an ambiguous email address', asy
   kalam('delete-user', 'bob@example.org');
   assert.equal(await root.value("SELECT deleted_at IS NOT NULL FROM system.users WHERE user_id = 'bob'"), true);
   await root.ok("CREATE USER bobby EMAIL 'bob@example.org'");
-  assert.match(run(['delete-user', 'bob@example.org', '--immediately']).stderr, /2 accounts have the e-mail address/);
+  assert.match(run(['delete-user', 'bob@example.org', '--immediately']).stderr, /2 accounts have the email address/);
   kalam('delete-user', 'bobby', '--immediately');
   assert.deepEqual(await root.rows('SELECT user_id FROM system.erasures'), [['bobby']]);
   assert.equal(run(['delete-user', 'carol@example.org']).status, 1);

@@ -58,7 +58,7 @@ describe('cluster backups', { concurrency: false }, () => {
     assert.deepEqual(holders('first'), [2]);
     await lead(3);
     await root().fail("BACKUP DATABASE TO 'first'", undefined, /not empty: node 2 has a backup there/);
-    await root().fail("RESTORE DATABASE FROM 'none'", undefined, /no other server of the cluster has a backup there/);
+    await root().fail("RESTORE DATABASE FROM 'none'", undefined, /no other node of the cluster has a backup there/);
     await change();
     await run("RESTORE TABLE b.s FROM 'first'");
     await run("RESTORE USER 'ann' FROM 'first'");
@@ -76,7 +76,7 @@ describe('cluster backups', { concurrency: false }, () => {
   test('are reported as possibly stored on a node that is down', async () => {
     await nodes[1].stop();
     await eventually(() =>
-      root().fail("RESTORE DATABASE FROM 'first'", undefined, /node 2 does not answer, and may have the backup/));
+      root().fail("RESTORE DATABASE FROM 'first'", undefined, /node 2 is not responding, and may have the backup/));
     await bringBack(nodes[1]);
   });
 
@@ -201,6 +201,7 @@ test('a schedule WITH LOG starts a new backup when a standalone server becomes a
   await single.stop();
   const nodes = await startCluster({ each: (id) => id === 1 ? { dir: single.dir } : {} });
   await eventually(async () => assert.notEqual(await newest(nodes[0]), alone), 60_000); // log positions start over
-  assert.match(nodes.map((n) => n.log()).join(), /a new backup begins: the cluster was founded or recovered/);
+  assert.match(nodes.map((n) => n.log()).join(),
+    /starting a new backup because the log cannot continue: the cluster was created or recovered/);
   await Promise.all(nodes.map((n) => n.stop()));
 });

@@ -26,7 +26,7 @@ const small: Config = {
 };
 
 const logOf = (node: Server) => readFileSync(node.logFile, 'utf8');
-const timesFilled = (node: Server) => logOf(node).split('goes on from the checkpoint').length - 1;
+const timesFilled = (node: Server) => logOf(node).split('installed the snapshot').length - 1;
 const until = (what: () => unknown, ms = patience) =>
   eventually(async () => assert.ok(await what(), String(what)), ms);
 
@@ -59,7 +59,7 @@ class Load {
         this.acknowledged.push(id);
         const read = await reader.root().sql(`SELECT id FROM c.small WHERE id = ${id}`).catch(() => null);
         if (read && (read.http === 200 ? read.results[0].row_count !== 1 : read.http < 500 && read.http !== 401)) {
-          this.wrong.push(`${reader.url} has not row ${id}: ${JSON.stringify(read)}`);
+          this.wrong.push(`${reader.url} does not have row ${id}: ${JSON.stringify(read)}`);
         }
       }
     }
@@ -207,10 +207,10 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
       gate.release();
       await load.start(late);
       await load.assertWhole();
-      if (/KB, [1-9]\d* are here/.test(logOf(late).slice(seen))) {
+      if (/KB, of which [1-9]\d* KB are already downloaded/.test(logOf(late).slice(seen))) {
         break;
       }
-      assert.ok(round < 5, 'it fetches all files again');
+      assert.ok(round < 5, 'the node downloads all files again in every round');
     }
   });
 
@@ -239,7 +239,7 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
     await load.assertWhole();
   });
 
-  const losses = ['node 1 has an empty disk, and founds no second cluster', 'it replaces a dead leader'];
+  const losses = ['node 1 has an empty disk, and does not create a second cluster', 'it replaces a dead leader'];
   for (const [index, scenario] of losses.slice(0, long ? 2 : 1).entries()) {
     test(`when ${scenario}`, async () => {
       const lost = nodes[index], filled = timesFilled(lost);
@@ -258,11 +258,11 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
       await load.assertWhole();
       // There must never be four voters, so the old member is removed before the new one is added. A step can be
       // repeated after a leader change.
-      const said = new RegExp(`node ${index + 1} (is a member without a vote|is no member|votes)`);
+      const said = new RegExp(`node ${index + 1} (is now a non-voter|is no longer a member|is now a voter)`);
       const steps = others.flatMap(({ node, seen }) => logOf(node).slice(seen).split('\n')).sort()
         .flatMap((line) => said.exec(line)?.[1] ?? []);
       assert.deepEqual(steps.filter((step, i) => step !== steps[i - 1]),
-        ['is a member without a vote', 'is no member', 'is a member without a vote', 'votes']);
+        ['is now a non-voter', 'is no longer a member', 'is now a non-voter', 'is now a voter']);
     });
   }
 });
@@ -315,7 +315,7 @@ describe('a standalone server', { timeout: 300_000 }, () => {
       await ann.ok("UPDATE c.large SET v = 'Ann' WHERE id = 'own' AND v = 'ann'");
       assert.deepEqual(await ann.rows('SELECT id, v FROM c.large'), [['own', 'Ann']]);
     }, patience);
-    await assert.rejects(Server.start({ dir: single.dir }), /is that of a cluster's server/);
+    await assert.rejects(Server.start({ dir: single.dir }), /belongs to a cluster node/);
     await load.start(nodes[1]);
     await load.assertWhole();
   });
@@ -328,7 +328,7 @@ describe('a standalone server', { timeout: 300_000 }, () => {
     const nodes = await startCluster({ config: small, each: (id) => ({ dir: dirs[id - 1] }) });
     t.after(() => Promise.all(nodes.map((node) => node.stop())));
     for (const node of [nodes[0], nodes[2]]) {
-      await until(() => /nodes 1 and 3 both have the data of a single server/.test(logOf(node)));
+      await until(() => /nodes 1 and 3 both have data from a standalone server/.test(logOf(node)));
       assert.equal((await probe(node, '/health/ready')).status, 'no_leader');
     }
     await nodes[2].stop();
@@ -340,7 +340,8 @@ describe('a standalone server', { timeout: 300_000 }, () => {
     rmSync(nodes[2].dataDir, { recursive: true });
     renameSync(aside, nodes[2].dataDir);
     await nodes[2].start();
-    await until(() => /node 3 has the data of a single server, and node \d is in a cluster/.test(logOf(nodes[2])));
+    await until(() =>
+      /node 3 has data from a standalone server, but node \d is already in a cluster/.test(logOf(nodes[2])));
     await nodes[2].stop();
     await other.start(); // its data must be unchanged
     assert.equal(await other.root().value('SELECT digest FROM system.digests'), digest);

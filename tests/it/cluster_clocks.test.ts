@@ -48,8 +48,9 @@ after(async () => {
 });
 
 test('a founding node whose clock is a day ahead reports it and uses the cluster time', async () => {
-  await says(/^1: The clock of server 1 is 86400\.\d s away from the majority's: it goes by theirs/);
-  assert.match(nodes[0].log(), /the clock of this machine is 86\d{3}\.\d s ahead of the majority's/);
+  await says(
+    /^1: The clock of server 1 differs from the majority by 86400\.\d s, so it uses the majority's time/);
+  assert.match(nodes[0].log(), /the system clock is 86\d{3}\.\d s ahead of the quorum's time/);
   await soon(() => annAt(nodes[0]).ok("INSERT INTO default.t VALUES (0, 'passed on') ON CONFLICT DO NOTHING"));
   const [[id, now]] =
     await soon(() => annAt(nodes[0]).rows('SELECT SNOWFLAKE_ID(), extract(epoch FROM now())::BIGINT'));
@@ -73,10 +74,11 @@ async function follow(node: Server, from: string | undefined, seen: Set<number>)
 }
 
 for (const [name, hours, declare] of [['ten seconds', 10 * second, test], ['a day', day, longTest]] as const) {
-  declare(`${name} ahead while leaders are killed: no cursor skips a row, and it does not lead`, async () => {
+  declare(`a node that is ${name} ahead never leads, and no cursor skips a row across failovers`, async () => {
     const seen = new Set<number>();
     clock.set(hours);
-    await says(new RegExp(`^1: The clock of server 1 is ${Math.round(hours * 3600)}\\.`));
+    await says(
+      new RegExp(`^1: The clock of server 1 differs from the majority by ${Math.round(hours * 3600)}\\.`));
     inserts = new Inserts(nodes, 'default.t');
     let cursor = await soon(() => follow(nodes[0], undefined, seen));
     for (let i = 0; i < kills; i++) {
@@ -120,7 +122,7 @@ test('a node can lead once its clock is corrected, and steps down if its clock j
 
 test('a clock offset of one second causes only a warning', async () => {
   clock.set(-second);
-  await says(/^1: The clock of server 1 is [01]\.\d s away from the majority's$/);
-  await soon(() => assert.match(nodes[0].log(), /is [01]\.\d s behind the majority's: let NTP set it/));
+  await says(/^1: The clock of server 1 differs from the majority by [01]\.\d s$/);
+  await soon(() => assert.match(nodes[0].log(), /is [01]\.\d s behind the quorum's time: synchronize it with NTP/));
   await makeLeader(nodes[0]);
 });

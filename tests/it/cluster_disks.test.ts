@@ -91,7 +91,7 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
     const leader = await findLeader(nodes);
     assert.ok(await applied(full) < await applied(leader));
     assert.match(String(await leader.root().value('SELECT keep_running FROM system.cluster WHERE is_self')),
-      new RegExp(`server ${idOf(full)} has a full disk`));
+      new RegExp(`node ${idOf(full)} has a full disk`));
 
     for (const end of [() => full.stop(), () => full.kill()]) {
       await diskOf(full).fill();
@@ -118,7 +118,7 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
     await Promise.all([disks[0].fill(low), disks[1].fill(low)]);
     await soon(async () => assert.equal(await findLeader(nodes), nodes[2]));
     for (const node of nodes) {
-      await soon(async () => assert.match(await isRefused(node), /the disk is full at these nodes.*: 1, 2$/));
+      await soon(async () => assert.match(await isRefused(node), /the disk is full on these nodes: 1, 2$/));
       await deleteOne(node);
     }
   });

@@ -169,7 +169,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     }
     const reply = await upload(as(leader), 'INSERT INTO f.docs VALUES (9, FILE("doc"))', { doc: 'alone' });
     assert.equal(reply.http, 503);
-    assert.match(reply.error!.message, /not reached a majority.*not mounted/);
+    assert.match(reply.error!.message, /could not replicate .* to a majority.*not mounted/);
     for (const node of followers) {
       assert.deepEqual(filesBelow(folderOf(node)), []);
       rmSync(folderOf(node), { recursive: true });

@@ -81,6 +81,6 @@ describe('leadership changes during an operation', { concurrency: false }, () =>
   test('CLUSTER JOIN rejects the address of an existing member', async () => {
     const rpc = await nodes[1].root().value('SELECT rpc_addr FROM system.cluster WHERE is_self') as string;
     await eventually(() =>
-      nodes[0].root().fail(`CLUSTER JOIN 4 ${rpc} http://nowhere`, undefined, /is the address of node 2/), patience);
+      nodes[0].root().fail(`CLUSTER JOIN 4 ${rpc} http://nowhere`, undefined, /is already used by node 2/), patience);
   });
 });

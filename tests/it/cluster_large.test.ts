@@ -58,7 +58,7 @@ describe('large operations through a follower', { concurrency: false }, () => {
     await lead(2);
     const was = await term();
     await work();
-    t.diagnostic(`terms ${was} to ${await term()}; most memory so far: ${nodes.map(peakMb).join(', ')} MB`);
+    t.diagnostic(`terms ${was} to ${await term()}; peak memory: ${nodes.map(peakMb).join(', ')} MB`);
     if (full) {
       assert.equal(await term(), was, 'there was an election');
       assert.deepEqual(nodes.map(peakMb).filter((mb) => mb > mostMb), []);

@@ -52,7 +52,7 @@ describe('cluster membership', { concurrency: false }, () => {
       }]);
       assert.equal(idOf(await findLeader(nodes)), id);
     }
-    await nodes[1].root().fail('CLUSTER TRANSFER-LEADER 7', undefined, /The cluster has no node 7/);
+    await nodes[1].root().fail('CLUSTER TRANSFER-LEADER 7', undefined, /node 7 is not in the cluster/);
     const audit = await nodes[2].root().rows("SELECT details FROM system.audit_log WHERE action = 'CLUSTER'");
     assert.ok(audit.flat().includes('CLUSTER TRANSFER LEADER 3'), JSON.stringify(audit));
   });
@@ -73,8 +73,8 @@ describe('cluster membership', { concurrency: false }, () => {
     await root.fail('CLUSTER LEAVE', undefined, /CLUSTER LEAVE is not supported yet.*CLUSTER REMOVE/);
     assert.match((await root.fail('CLUSTER STEP-DOWN', 'INVALID_SQL')).hint!, /TRANSFER LEADER, STEPDOWN, .*, CLEAR/);
     assert.match((await root.fail('CLUSTER JOIN 127.0.0.1:9001', 'INVALID_SQL')).hint!, /^CLUSTER JOIN 4 /);
-    await root.fail('CLUSTER JOIN 4 nowhere http://nowhere', undefined, /"nowhere" is no host:port/);
-    await root.fail('CLUSTER JOIN 2 127.0.0.1:1 http://nowhere', undefined, /Node 2 is a member already, at 127/);
+    await root.fail('CLUSTER JOIN 4 nowhere http://nowhere', undefined, /"nowhere": expected host:port/);
+    await root.fail('CLUSTER JOIN 2 127.0.0.1:1 http://nowhere', undefined, /node 2 is already a member, at 127/);
     await root.fail('BEGIN; CLUSTER STEPDOWN; COMMIT', undefined, /cluster is not allowed in a transaction/);
   });
 
@@ -83,8 +83,8 @@ describe('cluster membership', { concurrency: false }, () => {
     assert.match(kalam(nodes[1], '-c', '\\cluster list groups').text, /group_type[^]*user_data/);
     await eventually(() => assert.equal(kalam(nodes[1], '-c', '\\cluster transfer-leader 3').status, 0));
     assert.equal(idOf(await findLeader(nodes)), 3);
-    await eventually(() =>
-      assert.deepEqual(kalam(nodes[0], 'cluster', 'can-stop', '2'), { status: 0, text: 'Server 2 may be stopped.\n' }));
+    await eventually(() => assert.deepEqual(kalam(nodes[0], 'cluster', 'can-stop', '2'),
+      { status: 0, text: 'Node 2 can be stopped safely.\n' }));
     assert.equal(kalam(nodes[0], 'cluster', 'can-stop', '9').status, 1);
   });
 
@@ -96,7 +96,8 @@ describe('cluster membership', { concurrency: false }, () => {
     await allActive([1, 2, 3]);
     for (const dir of [undefined, copy]) {
       const { node, rpc } = await startAnother(3, nodes[0], { config, dir });
-      const said = new RegExp(`two members have the node id 3: the ones at ${await rpcOf(nodes[2])} and at ${rpc}`);
+      const said =
+        new RegExp(`duplicate node id 3: used by the servers at ${await rpcOf(nodes[2])} and ${rpc}`);
       for (const each of [node, nodes[2], nodes[0]]) {
         await eventually(() => assert.match(each.log(), said), 30_000);
       }
@@ -112,13 +113,15 @@ describe('cluster membership', { concurrency: false }, () => {
     await eventually(async () => assert.deepEqual(await statuses(nodes[0]), ['1 active', '2 offline', '3 active']));
     const { node, rpc } = await startAnother(4, nodes[0], { config });
     nodes.push(node);
-    await eventually(() => nodes[0].root().fail(`CLUSTER JOIN 4 ${rpc} ${node.url}`, undefined,
-      /Node 2 has been silent for \d+s: start it, or CLUSTER REMOVE 2 first/));
-    await eventually(() => nodes[0].root().fail('CLUSTER REMOVE 3', undefined, /Without node 3 nobody could write/));
+    const { hint } = await eventually(() => nodes[0].root().fail(`CLUSTER JOIN 4 ${rpc} ${node.url}`, undefined,
+      /node 2 has not responded for \d+s/));
+    assert.match(hint!, /Start that node, or run CLUSTER REMOVE 2 first/);
+    await eventually(() => nodes[0].root().fail('CLUSTER REMOVE 3', undefined, /node 3 would leave no quorum/));
     const refused = kalam(nodes[0], 'cluster', 'can-stop', '3');
     assert.equal(refused.status, 1);
-    assert.match(refused.text, /server 3 must not be stopped now: server 2 does not answer/);
-    await eventually(() => assert.match(node.log(), /is not in cluster.peers of node 1: it joins by CLUSTER JOIN 4 /));
+    assert.match(refused.text, /node 3 cannot be stopped safely: node 2 is not responding/);
+    await eventually(() =>
+      assert.match(node.log(), /is not in cluster.peers of node 1: to add it, run CLUSTER JOIN 4 /));
   });
 
   test('a node that no configuration lists can replace a removed node', async () => {
@@ -147,7 +150,8 @@ describe('cluster membership', { concurrency: false }, () => {
   test('a removed node stays out even with an empty data directory, until CLUSTER JOIN', async () => {
     rmSync(nodes[1].dataDir, { recursive: true });
     await nodes[1].start();
-    await eventually(() => assert.match(nodes[1].log(), /it refuses: node 2 was removed from the cluster of/), 30_000);
+    await eventually(() =>
+      assert.match(nodes[1].log(), /the peer rejected the connection: node 2 was removed from the cluster of/), 30_000);
     assert.deepEqual(await statuses(nodes[0]), ['1 active', '3 active', '4 active']);
     const rpc = await rpcOf(nodes[1]);
     await eventually(() => nodes[0].root().ok('CLUSTER JOIN $1 $2 $3', [2, rpc, nodes[1].url]), 30_000);

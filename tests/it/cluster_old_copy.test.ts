@@ -90,7 +90,7 @@ test('a corrupt Raft log stops the node with instructions', async () => {
   const folder = join(follower.dataDir, 'raft');
   const file = join(folder, readdirSync(folder).filter((name) => /^log-[0-9a-f]+$/.test(name)).sort()[0]);
   writeFileSync(file, 'garbage', { flag: 'r+' });
-  await assert.rejects(follower.start(), /log-\w+ is damaged[^]*HINT: .*start the node with an empty one.*repair\.md/);
+  await assert.rejects(follower.start(), /log-\w+ is corrupt[^]*HINT: .*start the node with an empty one.*repair\.md/);
   rmSync(follower.dataDir, { recursive: true });
   await follower.start();
   await untilWhole(nodes);

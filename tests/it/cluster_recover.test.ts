@@ -31,7 +31,7 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
     assert.match(recover(survivor).text, /is in use by another server/);
     await survivor.kill();
     const { status, text } = recover(survivor);
-    assert.match(text, /node 1 is running, at 127.0.0.1:\d+: stop all servers before a recovery/);
+    assert.match(text, /node 1 is still running at 127.0.0.1:\d+: stop all nodes before a recovery/);
     assert.equal(status, 1);
     await insert(lost[0], 2); // the survivor never receives this row
     await Promise.all(lost.map((n) => n.kill()));
@@ -39,8 +39,8 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
 
   test('reports which nodes are down, its own log position, and what to do', async () => {
     await survivor.start();
-    const said = new RegExp('The cluster has no majority: node 1 has been silent for at least \\d+s, node 2 has ' +
-      'been silent for at least \\d+s\\. Start them again\\. .* --cluster-recover .*: ' +
+    const said = new RegExp('the cluster has no quorum: node 1 has not responded for at least \\d+s, node 2 has ' +
+      'not responded for at least \\d+s\\. Restart these nodes\\. .* --cluster-recover .*: ' +
       'node 3 has term \\d+, index \\d+');
     await eventually(() => assert.match(survivor.log(), said), 30_000);
     const root = survivor.root();
@@ -53,9 +53,9 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
     const [, position] = /node 3 has (term \d+, index \d+)/.exec(survivor.log())!;
     await survivor.stop();
     const { status, text } = recover(survivor);
-    assert.match(text, /^Node 3 is the only server of the cluster "cluster" now, in its incarnation 2\./);
+    assert.match(text, /^Node 3 is now the only server of cluster "cluster", with incarnation 2\./);
     assert.ok(text.includes(position), text);
-    const lastWrite = Date.parse(/last write is of (\S+)\.\n/.exec(text)![1]);
+    const lastWrite = Date.parse(/last write was at (\S+)\.\n/.exec(text)![1]);
     assert.ok(Math.abs(Date.now() - lastWrite) < 300_000, text);
     assert.equal(status, 0);
     await survivor.start();
@@ -93,7 +93,7 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
     await eventually(async () => assert.deepEqual(await statuses(), ['active', 'active', 'active']), 60_000);
     const digests = await eventually(() => survivor.root().rows('SELECT DISTINCT digest, error FROM system.digests'));
     assert.deepEqual(digests, [[digests[0][0], null]]);
-    assert.match(lost[0].log(), /it fetches a checkpoint/);
+    assert.match(lost[0].log(), /starting a snapshot transfer/);
     await survivor.kill();
     await insert(await findLeader(nodes), 4);
     for (const node of lost) {

@@ -97,7 +97,7 @@ test('a node with a different secret is reported in the logs of all nodes', asyn
   nodes[2].configure(secrets(oldSecret));
   await nodes[2].restart();
   for (const node of nodes) {
-    await soon(() => assert.match(node.log(), /it has another secret: auth\.jwt_secret has to be the same/));
+    await soon(() => assert.match(node.log(), /has a different secret: auth\.jwt_secret must be the same/));
   }
   await count(nodes[0]);
   nodes[2].configure(secrets(newSecret));
@@ -112,8 +112,8 @@ test('settings that differ between nodes are reported', async () => {
   await soon(async () => assert.deepEqual(await differ(nodes[2]), [[names], [names], [null]]));
   assert.deepEqual(
     await nodes[0].root().rows("SELECT subject, message FROM system.problems WHERE problem = 'settings_differ'"),
-    [['3', `Server 3 has other settings than this one: ${names}`]]);
-  assert.ok(nodes[0].log().includes(`node 3 has other settings than this one, and they have to be the same: ${names}`));
+    [['3', `Server 3 has different settings from this server: ${names}`]]);
+  assert.ok(nodes[0].log().includes(`these settings must be the same on all nodes, but differ on node 3: ${names}`));
 
   nodes[2].configure({ 'storage.credentials_secret': '', 'auth.jwt_expiry_hours': 24 });
   await nodes[2].restart();
@@ -147,6 +147,6 @@ test('a two-node cluster logs a warning at startup', async () => {
     'cluster.peers': [`2@127.0.0.1:${await freePort()}@http://127.0.0.1:1`],
   } });
   await server.stop();
-  assert.match(server.log(), /a cluster of two servers, which stops when either fails/);
+  assert.match(server.log(), /a cluster of two servers, which stops if either one fails/);
   assert.doesNotMatch(nodes[0].log(), /two servers/);
 });

@@ -27,7 +27,7 @@ test('a standalone server accepts the CLUSTER statements that need no other node
     const [cleared] = await root.objects('CLUSTER CLEAR');
     assert.deepEqual([Object.keys(cleared), cleared.snapshots_cleared], [CLEARED, '0']);
     for (const sql of ['STEPDOWN', 'TRIGGER ELECTION', 'TRANSFER LEADER 2', 'JOIN 2 a:1 http://a', 'REMOVE 1']) {
-      await root.fail(`CLUSTER ${sql}`, undefined, /This server runs by itself/);
+      await root.fail(`CLUSTER ${sql}`, undefined, /this server is not part of a cluster/);
     }
     const socket = await Socket.open(root);
     assert.ok(!('cluster' in await socket.find((m) => m.type === 'auth_success')));
@@ -89,7 +89,7 @@ describe('three nodes', { concurrency: false }, () => {
       'INSERT INTO s.twice (n) VALUES (1); CLUSTER STEPDOWN; INSERT INTO s.twice (n) VALUES (2)');
     assert.deepEqual(await eventually(() => leader.root().rows('SELECT n FROM s.twice')), [[1]]);
     assert.equal(reply.error?.code, 'COMMIT_UNKNOWN');
-    assert.match(reply.error.message, /^Statement 3 failed: .* before this one were done/);
+    assert.match(reply.error.message, /^Statement 3 failed: .* before this one were executed/);
   });
 
   test('flush their stores on CLUSTER SNAPSHOT and report it in system.cluster_groups', async () => {
@@ -159,9 +159,9 @@ describe('three nodes', { concurrency: false }, () => {
       await eventually(async () =>
         assert.equal((await root.objects(`CLUSTER PURGE ${has + 2}`))[0].upto, String(has + 2)));
       const away = byNode(await root.objects('CLUSTER REBALANCE'), 'target_node_id');
-      assert.deepEqual(away.map((r) => r.error), [null, null, 'node 3 does not answer']);
+      assert.deepEqual(away.map((r) => r.error), [null, null, 'node 3 is not responding']);
       await nodes[2].start();
-      await eventually(() => assert.match(nodes[2].log(), /it fetches a checkpoint/), 30_000);
+      await eventually(() => assert.match(nodes[2].log(), /starting a snapshot transfer/), 30_000);
       const websockets = async () => Number(await nodes[2].root().value(
         "SELECT metric_value FROM system.stats WHERE metric_name = 'websocket_sessions'"));
       await eventually(async () => assert.ok(await websockets() >= 3), 60_000);

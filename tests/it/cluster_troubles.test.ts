@@ -62,7 +62,7 @@ async function endure(nodes: Server[], troubles: Record<string, Trouble>, rounds
     for (let round = 0; round < rounds && !isOver(); round++) {
       await sleep(random.int(500)); // start the fault at a random time
       const leader = await findLeader(nodes);
-      assert.ok(mayLead.includes(leader), `node ${nodes.indexOf(leader) + 1} leads`);
+      assert.ok(mayLead.includes(leader), `node ${nodes.indexOf(leader) + 1} is the leader`);
       const end = await troubles[names[round % names.length]](leader);
       try {
         // Usually wait until the other nodes accept writes again. Otherwise, the fault ends during the election.

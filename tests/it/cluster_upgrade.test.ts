@@ -72,12 +72,13 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
   });
 
   test('keeps its format while a node runs the old version or is down', async () => {
-    await upgradeSays(/has format 4, the newest that its servers know/);
+    await upgradeSays(/already uses format 4, the newest that its nodes support/);
     await restart(nodes[0], newProgram);
-    await upgradeSays(/stays at format 4: node [23] runs an older program, .*; node [23] runs an older program/);
+    await upgradeSays(
+      /cannot upgrade the cluster from format 4: node [23] runs an older version, .*; node [23] runs an older version/);
     await restart(nodes[1], newProgram);
     await nodes[2].stop();
-    await upgradeSays(/stays at format 4: node 3 does not answer$/);
+    await upgradeSays(/cannot upgrade the cluster from format 4: node 3 is not responding$/);
     await restart(nodes[2], newProgram);
   });
 
@@ -92,11 +93,11 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
 
   test('writes the new format after CLUSTER UPGRADE', async () => {
     await roll(newProgram);
-    await upgradeSays(/upgraded from format 4 to 5|has format 5/);
+    await upgradeSays(/upgraded from format 4 to 5|already uses format 5/);
     await runJob();
     await writesGoOn();
     await eventually(() => assert.deepEqual(nodes.map(hasNewForms), [true, true, true]));
-    await upgradeSays(/has format 5, the newest/);
+    await upgradeSays(/already uses format 5, the newest/);
   });
 
   test('rejects the old version after the upgrade, with or without data', async () => {
@@ -104,11 +105,11 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
     await eventually(() => node.root().rows('SELECT COUNT(*) FROM u.t'), 30_000);
     await node.kill();
     node.binary = oldProgram;
-    await assert.rejects(node.start(), /upgraded to format 5, and this program knows formats up to 4: install/);
+    await assert.rejects(node.start(), /upgraded to format 5, but this server supports only formats up to 4 and must/);
     rmSync(node.dataDir, { recursive: true });
     await node.start();
     await eventually(() =>
-      assert.match(node.log(), /upgraded to format 5, and the program of node 3 knows formats up to 4/), 30_000);
+      assert.match(node.log(), /upgraded to format 5, but node 3 supports formats only up to 4/), 30_000);
   });
 
   test('sends a snapshot to a node with the new version and no data', async () => {

@@ -45,7 +45,7 @@ describe('a dropped table', { concurrency: false }, () => {
     };
     // The scenario is repeated if the cleanup started before the flush had finished.
     for (let round = 0, queued = false; !queued; round++) {
-      assert.ok(round < 5, 'the cleanup never came after the flush');
+      assert.ok(round < 5, 'the cleanup never started after the flush');
       await wide('d.wide', 'local');
       await make(3);
       await root.ok('DROP TABLE d.wide');

@@ -59,7 +59,7 @@ class Model {
   }
   check(rows: unknown[][]): void {
     const there = new Map(rows.map(([id, v]) => [Number(id), String(v)]));
-    assert.equal(there.size, rows.length, 'a row is there twice');
+    assert.equal(there.size, rows.length, 'a row is duplicated');
     for (const id of new Set([...there.keys(), ...this.sure.keys()])) {
       const allowed = [this.sure.get(id), ...(this.perhaps.has(id) ? [this.perhaps.get(id)] : [])];
       assert.ok(allowed.includes(there.get(id)), `row ${id} is ${there.get(id)}, not ${allowed.join(' or ')}`);

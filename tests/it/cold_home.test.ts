@@ -85,7 +85,7 @@ describe("a user's storage", { concurrency: false }, () => {
 
   test('cannot be dropped while it is assigned to a user or contains rows', async () => {
     await root.fail('DROP STORAGE south', undefined, /Cannot drop storage 'south': 1 user\(s\) still using it/);
-    await root.fail('DROP STORAGE north FORCE', undefined, /archived rows of table h\.own still lie in it/);
+    await root.fail('DROP STORAGE north FORCE', undefined, /still contains archived rows of table h\.own/);
     assert.match((await compact(root, 'h.own'))!, /2 files merged/);
     await eventually(() => assert.deepEqual([owners('north'), manifests('north'), owners('south'), manifests('south')],
       [[], 0, ['ann'], 1]));
@@ -131,7 +131,7 @@ describe("a user's storage", { concurrency: false }, () => {
 
     renameSync(disk, away);
     mkdirSync(disk);
-    const notMounted = /\.kl-storage-disk is not in the storage's folder: its disk is probably not mounted/;
+    const notMounted = /\.kl-storage-disk" is missing from the storage's directory: its disk is probably not mounted/;
     const job = jobOf(await root.message('STORAGE FLUSH TABLE h.far'))!;
     const trace = () => root.value(`SELECT exception_trace FROM system.jobs WHERE job_id = '${job}'`);
     await eventually(async () => assert.match(String(await trace()), notMounted));

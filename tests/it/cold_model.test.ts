@@ -125,13 +125,13 @@ class World {
       total.refused++;
       return right ? undefined : await this.fail(client, list.map((s) => s.sql).join(';\n'), {
         text: `${reply.http} ${JSON.stringify(reply.error)}` +
-          `${wrong >= 0 ? `, not a refusal of: ${list[wrong].sql}` : ''}`,
+          `${wrong >= 0 ? `, expected a rejection of: ${list[wrong].sql}` : ''}`,
         ids: new Set()
       });
     }
     if (wrong >= 0) {
       await this.fail(client, list[wrong].sql,
-        { text: `must be refused, but: ${JSON.stringify(reply.results[wrong]).slice(0, 500)}`, ids: new Set() });
+        { text: `must be rejected, but: ${JSON.stringify(reply.results[wrong]).slice(0, 500)}`, ids: new Set() });
     }
     const answers =
       reply.results.map((result, i) => `${list[i]?.sql.slice(0, 100)} -> ${JSON.stringify(result).slice(0, 200)}`);
@@ -204,7 +204,7 @@ class World {
           .slice(-60)
           .map((e) => `${e.at} ${e.user}: ${e.text.length > 600 ? `${e.text.slice(0, 600)}…` : e.text}`);
     assert.fail([
-      `${client.user}: ${sql.slice(0, 3000)}`, difference.text, 'what may have led to it:', ...lines,
+      `${client.user}: ${sql.slice(0, 3000)}`, difference.text, 'preceding events:', ...lines,
       this.server.log().slice(-2000)
     ].join('\n'));
   }
@@ -351,7 +351,7 @@ class World {
     const reply = await this.root.sql(change.sql);
     if (change.fails === true ? !reply.error || reply.http >= 500 : reply.error) {
       await this.fail(this.root, change.sql,
-        { text: change.fails ? 'must be refused' : `${reply.http} ${JSON.stringify(reply.error)}`, ids: new Set() });
+        { text: change.fails ? 'must be rejected' : `${reply.http} ${JSON.stringify(reply.error)}`, ids: new Set() });
     }
     if (!change.fails) {
       change.apply();
@@ -362,11 +362,11 @@ class World {
   }
   private async check(): Promise<void> {
     const failed = await this.root.rows("SELECT job_type, exception_trace FROM system.jobs WHERE status = 'failed'");
-    assert.deepEqual(failed.filter(([, message]) => !/dropped meanwhile/.test(String(message))), []);
+    assert.deepEqual(failed.filter(([, message]) => !/dropped concurrently/.test(String(message))), []);
     for (const [i, client] of this.clients.entries()) {
       const difference = await this.compare(client, this.writers[i]);
       if (difference) {
-        await this.fail(client, 'at a quiet point', difference);
+        await this.fail(client, 'at the end of a round', difference);
       }
     }
     for (const copy of this.copies) {
@@ -409,5 +409,5 @@ test(`results do not depend on whether rows are archived, over ${steps} steps`, 
       } finally { await world.close(); }
     }
     console.log(`${JSON.stringify(total)} in ${((performance.now() - start) / 1000).toFixed(1)} s`);
-    assert.ok(total.flushes > 0 && total.compactions > 0 && total.steps > 0, 'too little happened');
+    assert.ok(total.flushes > 0 && total.compactions > 0 && total.steps > 0, 'no flush, compaction or step ran');
   });

@@ -76,7 +76,7 @@ async function remote(start: () => Promise<ObjectStore>): Promise<Place> {
 }
 
 const places: Record<string, () => Promise<Place>> = {
-  'a second folder': folder,
+  'a second directory': folder,
   S3: () => remote(startS3),
   ...(long && { Azure: () => remote(startAzure) }), // The Azure emulator takes seconds to start.
   Google: () => remote(startGcs),
@@ -158,7 +158,7 @@ describe('rows archived in another storage', { concurrency: false }, () => {
       const before = place.proxy?.reads ?? 0;
       assert.deepEqual(await ann.rows(`SELECT room FROM ${table} WHERE n > 12000`), []);
       assert.equal((await ann.ok(`DELETE FROM ${table} WHERE n > 12000`)).row_count, 0);
-      assert.equal(place.proxy?.reads ?? 0, before, `${name}: a file without such rows is not fetched`);
+      assert.equal(place.proxy?.reads ?? 0, before, `${name}: a file without matching rows must not be fetched`);
       assert.equal((await ann.rows(`SELECT id FROM ${table} ORDER BY _seq DESC LIMIT 50`)).length, 50);
       assert.ok((place.proxy?.reads ?? 0) - before <= 3, `${name}: ${place.proxy?.requests.slice(-10).join(', ')}`);
       await holds(table, true);
@@ -226,19 +226,19 @@ describe('a failing storage', { concurrency: false }, () => {
   });
 
   const troubles = [
-    ['nobody listens', { kind: 'refuse' }, /5 attempts failed.*connect/i],
-    ['it fails', { kind: 'status', status: 500, code: 'InternalError' }, /answered 500 InternalError/],
-    ['it refuses', { kind: 'status', status: 403, code: 'AccessDenied' }, /answered 403 AccessDenied/],
-    ['its clock and ours differ', { kind: 'clock', offMs: 3_600_000 }, /answered 403 RequestTimeTooSkewed/],
-    ['bytes are wrong', { kind: 'damage' }, /checksum/],
+    ['connection refused', { kind: 'refuse' }, /5 attempts failed.*connect/i],
+    ['internal error', { kind: 'status', status: 500, code: 'InternalError' }, /returned status 500 InternalError/],
+    ['access denied', { kind: 'status', status: 403, code: 'AccessDenied' }, /returned status 403 AccessDenied/],
+    ['clock skew', { kind: 'clock', offMs: 3_600_000 }, /returned status 403 RequestTimeTooSkewed/],
+    ['corrupt data', { kind: 'damage' }, /checksum/],
   ] as const;
   for (const [name, trouble, why] of troubles) {
     test(`${name}: the error names the cause, and other data is still served`, async () => {
       await cold();
       await proxy.make(trouble);
       const far = all().then(
-        () => assert.fail('it was read'),
-        (e: Error) => assert.match(e.message, new RegExp(`storage 'far'.*${why.source}`, why.flags)),
+        () => assert.fail('the query succeeded'),
+        (e: Error) => assert.match(e.message, new RegExp(`storage \\\\"far\\\\".*${why.source}`, why.flags)),
       );
       assert.equal(Number(await root.value('SELECT count(v) FROM r.near')), 3000);
       assert.deepEqual(await root.rows('SELECT v FROM r.m WHERE id = 5000'), [['hot']]);
@@ -256,7 +256,7 @@ describe('a failing storage', { concurrency: false }, () => {
     await eventually(
       async () => assert.match(
         String((await root.objects(`SELECT * FROM system.jobs WHERE job_id = '${job}'`))[0]!.exception_trace),
-        /storage 'far'/));
+        /storage "far"/));
     assert.equal(await all(), 3002);
     await flush(root, 'r.near');
     await proxy.calm();
@@ -266,7 +266,7 @@ describe('a failing storage', { concurrency: false }, () => {
   });
   test('keeps the files of a dropped table until it works again', async () => {
     const told = () =>
-      readFileSync(server.logFile, 'utf8').split('no longer needed stay for now: storage').length;
+      readFileSync(server.logFile, 'utf8').split('could not remove obsolete files: storage').length;
     await proxy.make({ kind: 'refuse' });
     const before = told();
     await root.message('DROP TABLE r.m');
@@ -346,7 +346,7 @@ describe('cached copies of remote files', { concurrency: false }, () => {
       }
       copies().forEach((file) => rmSync(file));
       writeFileSync(join(folder(), 'other'), Buffer.alloc(140_000));
-      await root.fail5xx('SELECT count(v) FROM r.a', /storage 'far'.*No space left on device/);
+      await root.fail5xx('SELECT count(v) FROM r.a', /storage "far".*No space left on device/);
       rmSync(join(folder(), 'other'));
       assert.equal(await count('r.a'), 1500);
       await server.stop();
@@ -359,7 +359,7 @@ describe('cached copies of remote files', { concurrency: false }, () => {
 
 describe('a corrupt or missing archived file', { concurrency: false }, () => {
   for (const [name, open] of Object.entries(
-    { 'the own folder': undefined, 'a second folder': folder, Google: () => remote(startGcs) })) {
+    { 'the data directory': undefined, 'a second directory': folder, Google: () => remote(startGcs) })) {
     test(`in ${name} is named in the error, and other data is still served`, async () => {
       const server = await Server.start({ env, config: fromFiles });
       const place = await open?.();
@@ -390,7 +390,7 @@ describe('a corrupt or missing archived file', { concurrency: false }, () => {
         if (kind === 'remove' || !place?.proxy) {
           assert.equal(status, 'degraded');
           assert.match(String(error),
-            /^2 of 3 archived files are missing or damaged, the first: segment \S+\/batch-\d+\.parquet: /);
+            /^2 of 3 archived files are missing or corrupt; first error: segment \S+\/batch-\d+\.parquet: /);
         }
       }
       await server.stop();

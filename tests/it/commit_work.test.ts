@@ -117,7 +117,7 @@ test('the writer does not encode one large message after another for the same us
 
 test('an INSERT that exceeds the buffer of a STREAM table is rejected before its rows are processed', async () => {
   await root.ok("CREATE TABLE ring (id INT NOT NULL) WITH (TYPE = 'STREAM', TTL_SECONDS = 600, MAX_BUFFER = 10)");
-  await ann.fail(`INSERT INTO ring SELECT NULL::INT ${series(11)}`, undefined, /11 rows do not fit into the buffer/);
+  await ann.fail(`INSERT INTO ring SELECT NULL::INT ${series(11)}`, undefined, /11 rows do not fit in the buffer/);
 });
 
 test('a STREAM partition that is too large for a query can be measured and reduced', async () => {

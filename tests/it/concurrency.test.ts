@@ -153,7 +153,7 @@ describe('concurrency', { concurrency: false }, () => {
     await server.kill();
     await server.start();
     for (const [i, t] of tables.entries()) {
-      assert.deepEqual(await users[0].rows(`SELECT * FROM ${t} ORDER BY id`), before[i], 'the same after a crash');
+      assert.deepEqual(await users[0].rows(`SELECT * FROM ${t} ORDER BY id`), before[i], 'the rows survive a crash');
     }
   });
 

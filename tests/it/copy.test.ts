@@ -76,7 +76,7 @@ describe('formats', () => {
         const reply = await fetch(server.url + address(sql),
             {method : 'POST', headers : {authorization : `Bearer ${root.token}`}, body : text});
         const {results} = (await reply.json()) as Reply;
-        assert.deepEqual(results[1]!.rows, [ [ '2', '2', 'it is not valid UTF-8' ] ]);
+        assert.deepEqual(results[1]!.rows, [ [ '2', '2', 'row is not valid UTF-8' ] ]);
         assert.deepEqual(await root.rows('SELECT id, body FROM c.words'), [ [ 1, 'Müller' ], [ 3, '€' ] ]);
     });
     test('a JSON row with a NUL or an unpaired surrogate is rejected', async () => {
@@ -96,8 +96,8 @@ describe('formats', () => {
                  [ "COPY c.f FROM '/etc/passwd'", /FROM STDIN or/],
                  [ 'COPY c.f (nope) FROM STDIN', /Column 'nope' does not exist/],
                  [ 'COPY c.nope FROM STDIN', /not found/],
-                 [ 'SELECT 1', /takes one statement/],
-                 [ 'COPY c.f FROM STDIN (FORMAT csv, HEADER match)', /"x", which is none/],
+                 [ 'SELECT 1', /accepts only a single COPY/],
+                 [ 'COPY c.f FROM STDIN (FORMAT csv, HEADER match)', /"x", which is not a target/],
         ] as const) {
             const reply = await copy(root, sql, 'x,id\n');
             assert.match(reply.error?.message ?? 'no error', why);
@@ -114,7 +114,7 @@ describe('invalid rows', () => {
         const reply = await copy(root, 'COPY c.bad FROM STDIN CSV', text);
         assert.equal(reply.http, 400);
         assert.match(reply.error!.message, /line 2: id: invalid input syntax/);
-        assert.match(reply.error!.hint!, /^1 rows are in the table/);
+        assert.match(reply.error!.hint!, /^1 rows have already been inserted/);
         await root.all('DELETE FROM c.bad WHERE TRUE');
         const check = await copy(root, 'COPY c.bad FROM STDIN CSV', '1,1\n2,300\n3,3\n');
         assert.match(check.error!.message, /line 2: .*check/i);
@@ -185,7 +185,7 @@ describe('an import with an Idempotency-Key', () => {
         assert.equal((await copy(root, 'COPY c.once FROM STDIN', '', 'k1')).error!.code, 'IDEMPOTENCY_KEY_REUSED');
         await root.all('DROP TABLE c.once; CREATE TABLE c.once (n INT, body TEXT)');
         const anew = await copied(root, sql('c.once'), text, 'k1');
-        assert.equal(anew.rows, 3000, 'a new table knows nothing of the old one');
+        assert.equal(anew.rows, 3000, 'a recreated table does not inherit the progress of the import');
     });
     test('rejects reuse of the key by another request, including the same COPY for another user', async () => {
         await root.all('CREATE TABLE c.mine (n INT, body TEXT) WITH (TYPE = \'USER\')');
@@ -238,7 +238,7 @@ describe('an import with an Idempotency-Key', () => {
 });
 
 test('ADD COLUMN during COPY fails the import only if it changes the target columns', async () => {
-    for (const [columns, why] of [[ '(n, body)', /"row_count":40000/], [ '', /columns of the table have changed/]] as
+    for (const [columns, why] of [[ '(n, body)', /"row_count":40000/], [ '', /columns of the table changed/]] as
          const) {
         await root.all('DROP TABLE IF EXISTS c.alter; CREATE TABLE c.alter (n INT, body TEXT)');
         const {request, answer} = begin(root, `COPY c.alter ${columns} FROM STDIN CSV`);
@@ -267,7 +267,7 @@ test('live queries and topics receive the imported rows, and other users can wri
         request.write(lines(29_000));
         await eventually(async () => assert.notEqual(await root.value('SELECT count(*) FROM c.seen'), '0'));
         const earlier = written;
-        await eventually(() => assert.ok(written - earlier > 3, `${written - earlier} rows of others`));
+        await eventually(() => assert.ok(written - earlier > 3, `${written - earlier} rows written by the other user`));
     } finally {
         request.end(lines(1000, 29_000));
         await answer.finally(() => (busy = false));
@@ -302,7 +302,7 @@ test('system.queries shows the progress of an import', async () => {
 test('an import that stops early responds without waiting for the rest of the body', async () => {
     await root.all('CREATE TABLE c.early (n INT, body TEXT)');
     const row = '1\tx\n', more = row.repeat(100_000);
-    for (const [text, why] of [[ `${row}wrong\n`, /line 2: it has 1 value/], [ `${row}\\.\n`, /"row_count":1/]] as
+    for (const [text, why] of [[ `${row}wrong\n`, /line 2: row has 1 value/], [ `${row}\\.\n`, /"row_count":1/]] as
          const) {
         const {request, answer} = begin(root, 'COPY c.early FROM STDIN');
         request.write(text + more); // more than one chunk, and the body is left open

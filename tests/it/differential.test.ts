@@ -367,7 +367,7 @@ test('the native executor and DuckDB agree on random statements', { timeout: 300
     console.log(differences.join('\n'));
   }
   assert.ok(skipped < total * 0.2, `${skipped} of ${total} statements are not native`);
-  assert.ok(failed < total * 0.4, `${failed} of ${total} statements are errors: too wild to tell anything`);
+  assert.ok(failed < total * 0.4, `${failed} of ${total} statements fail, too many for a meaningful comparison`);
   assert.equal(differences.length, 0,
     `${differences.length} statements differ, among them:\n` +
       differences.sort((a, b) => a.length - b.length).slice(0, 25).join('\n'));
@@ -396,7 +396,7 @@ test('the native executor and DuckDB agree on joins and subqueries', { timeout: 
       differences.push(`${sql}\n    ${what}`);
     }
   }
-  assert.ok(refused < total * 0.1, `DuckDB refuses ${refused} of ${total} statements`);
+  assert.ok(refused < total * 0.1, `DuckDB rejects ${refused} of ${total} statements`);
   assert.equal(differences.length, 0,
     `${differences.length} statements differ, among them:\n` +
       differences.sort((a, b) => a.length - b.length).slice(0, 10).join('\n'));

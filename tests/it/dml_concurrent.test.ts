@@ -18,13 +18,16 @@ after(async () => {
 });
 
 const setups: [string, Config][] = [
-  ['one writer', { 'execution.writers': 1 }],
-  ['three writers', { 'execution.writers': 3 }],
+  ['concurrent DML is consistent with one writer', { 'execution.writers': 1 }],
+  ['concurrent DML is consistent with three writers', { 'execution.writers': 3 }],
   [
-    'three writers, hardly any memory',
+    'concurrent DML is consistent with three writers and tiny caches',
     { 'execution.writers': 3, 'storage.row_cache_bytes': 4096, 'storage.resident_bytes': 200_000 }
   ],
-  ['one writer, no memory', { 'execution.writers': 1, 'storage.row_cache_bytes': 0, 'storage.resident_bytes': 0 }],
+  [
+    'concurrent DML is consistent with one writer and no caches',
+    { 'execution.writers': 1, 'storage.row_cache_bytes': 0, 'storage.resident_bytes': 0 }
+  ],
 ];
 
 for (const [name, config] of setups) {
@@ -171,7 +174,7 @@ for (const [name, config] of setups) {
       const through = await root.rows(`SELECT id, n FROM m.${table} WHERE n > 0 ORDER BY n LIMIT 1000`);
       assert.deepEqual(through.map(String).sort(), rows.map((r) => `${r[0]},${r[1]}`).sort());
     }
-    console.log(`${name}: ${reads} reads, ${refused} writes refused`);
+    console.log(`${name}: ${reads} reads, ${refused} writes rejected`);
     assert.ok(reads > 50);
   });
 }

@@ -101,7 +101,7 @@ describe('documentation examples', { concurrency: false }, () => {
     }
   });
 
-  test('metrics', async () => {
+  test('documented metrics exist and their help texts match', async () => {
     const nodes = await startCluster({}); // a cluster exports a superset of a single server's metrics
     try {
       const { url } = await findLeader(nodes);

@@ -191,8 +191,8 @@ test(`writes survive ${rounds} rounds of kill -9 with ${writers} writers`, { tim
     for (const [i, user] of users.entries()) {
       const own = await user.rows('SELECT id, stmt, v, _seq FROM d.own');
       for (const rows of [own, shared]) {
-        assert.equal(new Set(rows.map((r) => r[0])).size, rows.length, 'no primary key twice');
-        assert.equal(new Set(rows.map((r) => r[3])).size, rows.length, 'no _seq twice');
+        assert.equal(new Set(rows.map((r) => r[0])).size, rows.length, 'primary keys are unique');
+        assert.equal(new Set(rows.map((r) => r[3])).size, rows.length, '_seq values are unique');
       }
       const index = (rows: unknown[][]) =>
         new Map(rows.map((r) => [Number(r[0]), { stmt: Number(r[1]), v: r[2] as number }]));
@@ -236,7 +236,7 @@ test(`writes survive ${rounds} rounds of kill -9 with ${writers} writers`, { tim
         const sql = c.sql.replace('id, v', 'id, v, _seq');
         await eventually(async () => assert.deepEqual(c.snapshot(), canonical(await c.client.objects(sql)),
           `round ${round}: ${c.id} after resume`));
-        assert.ok(c.resyncs === 0 || c.mode === '_seq', `${c.id} was sent everything again`);
+        assert.ok(c.resyncs === 0 || c.mode === '_seq', `${c.id} was resynced instead of resumed`);
         c.disconnect();
       }
     }

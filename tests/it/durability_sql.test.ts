@@ -207,8 +207,8 @@ test(
       for (const w of writers) {
         const own = await readTable(w.client, 'own');
         for (const rows of [own, pool]) {
-          assert.equal(new Set(rows.map((r) => r.u)).size, rows.length, 'no unique value twice');
-          assert.equal(new Set(rows.map((r) => r.id)).size, rows.length, 'no key twice');
+          assert.equal(new Set(rows.map((r) => r.u)).size, rows.length, 'unique values are not duplicated');
+          assert.equal(new Set(rows.map((r) => r.id)).size, rows.length, 'primary keys are not duplicated');
         }
         const mine = (rows: typeof own): Rows =>
           new Map(rows.filter((r) => Math.floor(r.id / 1000) === w.w).map((r) => [r.id, { u: r.u, n: r.n }]));
@@ -247,7 +247,7 @@ test(
     }
     const acked = writers.reduce((n, w) => n + w.acked, 0);
     console.log(
-      `${acked} requests acknowledged, ${made} indexes made and ${resumed} built on after a kill in ${rounds}` +
+      `${acked} requests acknowledged, ${made} indexes created and ${resumed} builds resumed in ${rounds}` +
       ' rounds');
     assert.ok(acked > rounds * 3, `only ${acked}`); // a low bound, for sanitizer builds on a busy machine
   });

@@ -21,10 +21,10 @@ test('a repeated PUT succeeds only if it describes the same stream', async () =>
   await ann.create('other');
   await ann.expect(200, 'PUT', 'same', 'once');
   const differences: [Fields, RegExp][] = [
-    [JSON_TYPE, /another Content-Type/],
-    [{ 'stream-ttl': '60' }, /another lifetime/],
+    [JSON_TYPE, /a different Content-Type/],
+    [{ 'stream-ttl': '60' }, /a different lifetime/],
     [CLOSE, /it is open/],
-    [forkOf('other'), /another source/],
+    [forkOf('other'), /a different source/],
   ];
   for (const [headers, message] of differences) {
     assert.match((await ann.expect(409, 'PUT', 'same', undefined, headers)).text, message);
@@ -43,9 +43,9 @@ test('HEAD reports the lifetime that the stream was created with', async () => {
 test('an invalid PUT creates nothing', async () => {
   await ann.create('source', 'text');
   const invalid: [number, Fields, RegExp][] = [
-    [400, { ...EXPIRES, 'stream-ttl': '60' }, /not both/],
-    [400, { 'stream-expires-at': 'tomorrow' }, /must be a time/],
-    [400, { 'stream-fork-offset': '-1' }, /needs Stream-Forked-From/],
+    [400, { ...EXPIRES, 'stream-ttl': '60' }, /cannot specify both/],
+    [400, { 'stream-expires-at': 'tomorrow' }, /must be a timestamp/],
+    [400, { 'stream-fork-offset': '-1' }, /requires the header Stream-Forked-From/],
     [400, { ...forkOf('source'), 'stream-fork-offset': 'x' }, /must be an offset/],
     [409, { ...forkOf('source'), ...JSON_TYPE }, /Content-Type of its source/],
   ];
@@ -60,9 +60,9 @@ test('an invalid append changes nothing', async () => {
   const invalid: [number, string | undefined, Fields, RegExp][] = [
     [400, '{', JSON_TYPE, /not valid JSON/],
     [400, '[]', JSON_TYPE, /empty array/],
-    [400, undefined, JSON_TYPE, /needs a body/],
-    [400, '2', { ...JSON_TYPE, 'producer-id': 'p' }, /come together/],
-    [409, '2', {}, /has the Content-Type application\/json/],
+    [400, undefined, JSON_TYPE, /requires a body/],
+    [400, '2', { ...JSON_TYPE, 'producer-id': 'p' }, /must be sent together/],
+    [409, '2', {}, /Content-Type must match that of the stream, application\/json/],
   ];
   for (const [status, body, headers, message] of invalid) {
     assert.match((await ann.expect(status, 'POST', 'json', body, headers)).text, message);

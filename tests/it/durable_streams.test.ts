@@ -100,7 +100,7 @@ describe('streams of users and agents', () => {
     await ann.create('a+b%20c', 'one');
     await ann.append('a%2Bb%20c', 'two');
     for (const offset of ['0000000000000001_0000000000000002', '0000000000000009_0000000000000099']) {
-      assert.match((await ann.expect(400, 'GET', `a+b%20c?offset=${offset}`)).text, /none of this stream/);
+      assert.match((await ann.expect(400, 'GET', `a+b%20c?offset=${offset}`)).text, /invalid offset for this stream/);
     }
   });
 
@@ -187,14 +187,14 @@ describe('streams of users and agents', () => {
   test('an invalid target is rejected when the stream is created', async () => {
     for (const [path, status, message] of [
       ['chat.messages/body', 400, /into\/<namespace>.<table>\/<column>\/<primary key>/],
-      ['chat.nothing/body/1', 400, /no table chat.nothing/],
-      ['chat.messages/title/1', 400, /no column title/],
+      ['chat.nothing/body/1', 400, /table chat.nothing does not exist/],
+      ['chat.messages/title/1', 400, /has no column \\?"title/],
       ['chat.messages/n/1', 400, /TEXT, JSON or BYTES/],
-      ['chat.messages/id/1', 400, /beside the key/],
-      ['chat.replies/body/seven', 400, /key of chat.replies/],
-      ['chat.pairs/body/1', 400, /primary key of one column/],
+      ['chat.messages/id/1', 400, /must not be the primary key/],
+      ['chat.replies/body/seven', 400, /primary key of table chat.replies/],
+      ['chat.pairs/body/1', 400, /single-column primary key/],
       ['system.users/email/ann', 400, /system.users/],
-      ['chat.rules/body/1', 403, /No stream can go into this row/],
+      ['chat.rules/body/1', 403, /cannot stream into this row/],
     ] as const) {
       assert.match((await ann.expect(status, 'PUT', `into/${path}`)).text, message);
       await ann.expect(404, 'GET', `into/${path}`);
@@ -204,7 +204,7 @@ describe('streams of users and agents', () => {
   test('a row that cannot be written leaves the stream open, without the last append', async () => {
     const path = 'into/chat.messages/body/checked';
     await ann.create(path, 'ru');
-    assert.match((await ann.expect(400, 'POST', path, 'de', CLOSE)).text, /stays open.*check/i);
+    assert.match((await ann.expect(400, 'POST', path, 'de', CLOSE)).text, /remains open.*check/i);
     assert.match((await ann.expect(400, 'POST', path, Buffer.from([255]), CLOSE)).text, /UTF-8/);
     assert.deepEqual(await body('checked'), []);
     await ann.append(path, 'by', CLOSE);

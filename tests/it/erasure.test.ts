@@ -114,7 +114,7 @@ describe('a dropped user', { concurrency: false }, () => {
     await ann.message('EXPORT USER DATA');
     await eventually(async () => assert.equal((await ann.objects('SHOW EXPORT'))[0].status, 'completed'));
     for (const c of canaries) {
-      assert.notDeepEqual(holding(server.dataDir, c), [], 'the search finds what is there');
+      assert.notDeepEqual(holding(server.dataDir, c), [], 'the canary is found before the erasure');
     }
     const message = await root.message("DROP USER 'ann' IMMEDIATELY");
     const id = /^User 'ann' dropped, all its data is being erased\. Job ID: (UC-[0-9a-f]{12})$/.exec(message)?.[1];
@@ -188,7 +188,7 @@ describe('erasure in a non-default storage', { concurrency: false }, () => {
         assert.equal(await who.value("SELECT n FROM e.notes WHERE id = 'cold'"), 0);
       }
       const kept = [base, join(server.dataDir, 'cache')];
-      assert.ok(kept.every((dir) => holding(dir, canaries[0][0]).length > 0), 'there is a file and a copy');
+      assert.ok(kept.every((dir) => holding(dir, canaries[0][0]).length > 0), 'segment and cached copy exist');
       writeFileSync(join(base, 'e/notes/ann/batch-77.parquet'), canaries[0][0].bytes);
       await root.ok("DROP USER 'ann' IMMEDIATELY");
       await erased(root, 'ann');
@@ -196,7 +196,7 @@ describe('erasure in a non-default storage', { concurrency: false }, () => {
         assert.deepEqual([holding(base, c), holding(server.dataDir, c)], [[], []]);
       }
       assert.deepEqual(readdirSync(join(base, 'e/notes')), ['bob']);
-      assert.ok(kept.every((dir) => holding(dir, canaries[1][0]).length > 0), 'others keep theirs');
+      assert.ok(kept.every((dir) => holding(dir, canaries[1][0]).length > 0), "the other user's files remain");
     } finally {
       await server.stop();
     }
@@ -259,7 +259,7 @@ describe('erasure with an unreachable storage', { concurrency: false }, () => {
       const [job] = await root.objects(
         `SELECT status, max_retries, exception_trace FROM system.jobs WHERE job_id = '${String(receipt.job_id)}'`);
       assert.deepEqual([job.status, job.max_retries], ['retrying', 100]);
-      assert.match(String(job.exception_trace), /storage 'far'/);
+      assert.match(String(job.exception_trace), /storage "far"/);
     });
     await root.fail(`CREATE USER '${user}' WITH PASSWORD '${password}' ROLE 'user'`, undefined, /already exists/);
   }
@@ -279,7 +279,7 @@ describe('erasure with an unreachable storage', { concurrency: false }, () => {
     await root.ok('DROP TABLE e.away');
     const refused = await root.sql('DROP STORAGE far');
     assert.match(refused.error?.message ?? '',
-      /Cannot drop storage 'far': files of dropped tables or users cannot be removed from it: storage 'far'/);
+      /Cannot drop storage 'far': files of dropped tables or users cannot be removed from it: storage "far"/);
     assert.match(refused.error?.hint ?? '', /FORCE/);
     await root.ok('DROP STORAGE far FORCE');
     await erased(root, 'bob');
@@ -325,7 +325,7 @@ describe('a server that is killed during an erasure', { concurrency: false }, ()
       await server.kill();
       await server.start();
       await root.sql(`CREATE USER '${user}' WITH PASSWORD '${password}' ROLE 'user'`).then(async (reply) => {
-        assert.ok(reply.error || (await receipts(root, user))[0].done_at, 'the name is free only when all is done');
+        assert.ok(reply.error || (await receipts(root, user))[0].done_at, 'the name is free only after the erasure');
       });
       await erased(root, user);
       for (const c of canaries) {

@@ -88,7 +88,7 @@ const basic = (id: string, password: string) =>
 const request1 = { sql: 'SELECT 1' };
 
 const catalogue: Record<string, Provoked> = {
-  OK: { never: 'is no error' },
+  OK: { never: 'not an error' },
   INVALID_INPUT: [
     { sql: "EXECUTE AS USER 'u' SELECT 1", message: /^EXECUTE AS USER must wrap SQL in parentheses$/, at: 'SELECT' },
     { sql: "EXECUTE AS USER '' (SELECT 1)", message: /^EXECUTE AS USER username cannot be empty$/, at: "''" },
@@ -102,7 +102,7 @@ const catalogue: Record<string, Provoked> = {
     const headers = { authorization: `Bearer ${root.token}`, 'idempotency-key': 'one' };
     await sqlWith(server, headers, '{"sql":"INSERT INTO e.t (id, n) VALUES (7001, 1)"}');
     const reply = await sqlWith(server, headers, '{"sql":"INSERT INTO e.t (id, n) VALUES (7002, 1)"}');
-    check('KEY_REUSED', reply, { ...request1, message: /^This Idempotency-Key was used for another request$/ });
+    check('KEY_REUSED', reply, { ...request1, message: /^this Idempotency-Key was used for another request$/ });
     await root.ok('DELETE FROM e.t WHERE id = 7001');
   },
   EMPTY_SQL: [
@@ -133,7 +133,7 @@ const catalogue: Record<string, Provoked> = {
     { sql: 'CREATE TABLE e.x (id WIBBLE)', message: /Unsupported data type: WIBBLE/, at: 'WIBBLE' },
     { sql: 'CREATE TABLE e.x (id INT) WITH (WIBBLE = 1)', message: /Unknown table option 'WIBBLE'/, at: 'WIBBLE' },
     { sql: "CREATE USER x WITH PASSWORD 'Long-Enough-7!' ROLE 'wibble'",
-      message: /^Unknown role 'wibble'/, at: "'wibble'" },
+      message: /^unknown role "wibble"/, at: "'wibble'" },
     { sql: 'SELECT max(max(n)) FROM e.t', message: /cannot be nested/, at: 'max(n)' },
   ],
   BATCH_PARSE: [
@@ -144,9 +144,10 @@ const catalogue: Record<string, Provoked> = {
   INVALID_PARAMETER: [
     { sql: 'SELECT id, $1 FROM e.t', message: /\$1/, at: '$1' },
     { sql: 'SELECT $1 || $3', params: ['a', 'b'], message: /\$3/, at: '$3' },
-    { sql: 'SELECT $1', params: ['a', 'b'], message: /^2 parameters are given, but the statement has places for 1$/ },
-    { sql: 'SELECT n FROM e.t WHERE id = ?', params: [1], message: /^1 parameter is given, but/, hint: /not for \?/ },
-    { sql: 'KILL JOB $1', params: [1], message: /^Parameter \$1 must be a text here$/, at: '$1' },
+    { sql: 'SELECT $1', params: ['a', 'b'],
+      message: /^2 parameters are given, but the statement has placeholders for 1$/ },
+    { sql: 'SELECT n FROM e.t WHERE id = ?', params: [1], message: /^1 parameter is given, but/, hint: /not as \?/ },
+    { sql: 'KILL JOB $1', params: [1], message: /^parameter \$1 must be a string here$/, at: '$1' },
     { sql: 'SELECT 1', params: Array(65536).fill(1),
       message: /^Parameter count exceeded: maximum 65535 parameters allowed, got 65536$/ },
     { sql: 'SELECT $1', params: ['x'.repeat(524289)],
@@ -156,8 +157,8 @@ const catalogue: Record<string, Provoked> = {
     { sql: 'SELECT 1 FROM e.t a, e.t b WHERE n = 1', message: /column reference "n" is ambiguous$/, at: 'n = 1' },
     { sql: 'SELECT 1 / 0', message: /^division by zero$/ },
     { sql: 'SELECT 1; SELECT n / 0 FROM e.t', message: /^Statement 2 failed: division by zero$/ },
-    { sql: 'ALTER TABLE e.t DROP COLUMN id', message: /Column 'id' is a PRIMARY KEY and cannot be dropped/ },
-    { sql: 'DROP NAMESPACE system', message: /'system' is reserved/ },
+    { sql: 'ALTER TABLE e.t DROP COLUMN id', message: /column "id" is a PRIMARY KEY and cannot be dropped/ },
+    { sql: 'DROP NAMESPACE system', message: /"system" is reserved/ },
     { sql: 'SELECT 1; COMMIT', message: /^Statement 2 failed: COMMIT requires an active explicit SQL transaction$/ },
     { sql: 'BEGIN; DELETE FROM e.t WHERE TRUE',
       message: /^Request completed with an open explicit transaction; rolled back automatically$/,
@@ -218,11 +219,11 @@ const catalogue: Record<string, Provoked> = {
     { sql: 'INSERT INTO e.u VALUES (3, 6, -1)', message: /violates check constraint "positive"/ },
     { sql: 'CREATE UNIQUE INDEX once ON e.twice (v)', message: /could not create unique index "once"/ },
     { sql: 'ALTER TABLE e.t ALTER COLUMN m SET NOT NULL',
-      message: /Column 'm' of table e\.t contains NULL values and cannot be NOT NULL$/ },
+      message: /column "m" of table "e\.t" contains NULL values and cannot be NOT NULL$/ },
     { sql: 'ALTER TABLE e.t ADD CONSTRAINT c CHECK (n > 5)',
       message: /check constraint "c" of table e\.t is violated by some row$/ },
     { sql: 'ALTER TABLE e.t ALTER COLUMN v TYPE INT',
-      message: /Column 'v' of table e\.t cannot become INT: the value 'x' does not fit/ },
+      message: /column "v" of table "e\.t" cannot be converted to INT: the value 'x' does not fit/ },
     { sql: 'UPDATE e.t SET id = 2 WHERE id = 1',
       message: /UPDATE cannot modify primary key column 'id'$/ },
   ],
@@ -231,7 +232,7 @@ const catalogue: Record<string, Provoked> = {
       hint: /body @@ 'words'/ },
     { sql: 'SELECT starts_with(n) FROM e.t', at: 'starts_with',
       message: /^function starts_with\(integer\) does not exist$/,
-      hint: /^It is called as starts_with\(text, text\)\.$/ },
+      hint: /^The function is called as starts_with\(text, text\)\.$/ },
     { sql: "SELECT id FROM e.t ORDER BY HYBRID('x' @@ 'x')", message: /^HYBRID\(\) takes a search and a distance/,
       at: 'HYBRID' },
     { sql: "SELECT 'x'::INT", message: /invalid input syntax for type integer: "x"$/, at: "'x'" },
@@ -254,7 +255,7 @@ const catalogue: Record<string, Provoked> = {
   ],
   UNSUPPORTED: [
     { sql: 'REINDEX TABLE e.t', message: /^REINDEX is not available in this version$/ },
-    { sql: "COPY e.t TO '/tmp/x'", message: /^COPY writes into storages/, at: "'/tmp", hint: /kalam export/ },
+    { sql: "COPY e.t TO '/tmp/x'", message: /^COPY can only write to a storage/, at: "'/tmp", hint: /kalam export/ },
     { sql: 'SET wibble = 5',
       message: /^SET wibble is not available in this version$/, at: 'wibble', hint: /statement_timeout/ },
     { sql: 'GRANT SELECT ON e.t TO u', message: /^GRANT is not available in this version$/ },
@@ -268,7 +269,7 @@ const catalogue: Record<string, Provoked> = {
   COSTLY: [
     {
       sql: "CREATE TABLE e.costly (v TEXT DEFAULT btrim(repeat('a', 20000), repeat('b', 2000) || 'a'))",
-      message: /an expression takes too long to be evaluated while others wait$/,
+      message: /expression is too expensive to evaluate while other requests are waiting$/,
       hint: /simpler pattern/,
     },
   ],
@@ -280,7 +281,7 @@ const catalogue: Record<string, Provoked> = {
       check('TIMEOUT', await s.root().sql(sql), { sql, message: /time/i });
     });
   },
-  CANCELLED: { never: 'the client that cancelled is no longer there to be told' },
+  CANCELLED: { never: 'the client that canceled has disconnected and cannot receive the error' },
 
   async MISSING_AUTHORIZATION({ server }) {
     check('MISSING_AUTHORIZATION', await sqlWith(server, {}), { ...request1, message: /^Authentication required$/ });
@@ -313,7 +314,7 @@ const catalogue: Record<string, Provoked> = {
       body: JSON.stringify({ user: 'root', password: 'anything' }),
     });
     assert.equal(reply.status, codes.get('REMOTE_ACCESS_DENIED')!.http);
-    assert.deepEqual(await reply.json(), { error: 'forbidden', message: 'Remote access denied: root has no password' });
+    assert.deepEqual(await reply.json(), { error: 'forbidden', message: 'remote access denied: root has no password' });
   },
   PERMISSION_DENIED: [
     { sql: 'CREATE NAMESPACE mine', as: 'user',
@@ -358,7 +359,7 @@ const catalogue: Record<string, Provoked> = {
       const sql = `INSERT INTO e.s VALUES ('${'x'.repeat(700_000)}')`;
       await s.root().ok(sql);
       check('OVERLOADED', await uma.sql(sql),
-        { sql, message: /^memory of stream tables is full \(1048576 bytes\)/ });
+        { sql, message: /^stream tables have reached their memory limit of 1048576 bytes/ });
     });
   },
   async SHUTTING_DOWN({ isolated }) {
@@ -399,12 +400,12 @@ const catalogue: Record<string, Provoked> = {
       await stopping;
     });
   },
-  NOT_LEADER: { never: 'one server has no followers' },
-  CLUSTER_UNAVAILABLE: { never: 'a server alone has itself' },
-  COMMIT_UNKNOWN: { never: 'one server knows what it has committed' },
-  FORWARD_FAILED: { never: 'a server alone asks no other' },
-  NOMEM: { never: 'the machine would have to be out of memory; what a client sends is bounded before (TOO_LARGE)' },
-  MEMORY_LOW: { never: 'needs a process with little memory left: limits.test.ts provokes it' },
+  NOT_LEADER: { never: 'a single server has no followers' },
+  CLUSTER_UNAVAILABLE: { never: 'a single server needs no quorum' },
+  COMMIT_UNKNOWN: { never: 'a single server always knows the outcome of a commit' },
+  FORWARD_FAILED: { never: 'a single server forwards no requests' },
+  NOMEM: { never: 'the machine would have to be out of memory; requests are limited before that (TOO_LARGE)' },
+  MEMORY_LOW: { never: 'needs a process with little memory left; tested in limits.test.ts' },
   // Limits the file size to one byte, so that RocksDB's next write fails.
   async IO({ isolated }) {
     await isolated({ wrapper: ['sh', '-c', "trap '' XFSZ; exec \"$@\"", 'sh'] }, async (s) => {
@@ -443,23 +444,23 @@ const catalogue: Record<string, Provoked> = {
       const sql = 'SELECT count(v) FROM e.t';
       check('CORRUPT', await s.root().sql(sql), { sql, message: /^/ });
       const reply = await uma.sql(sql);
-      check('CORRUPT', reply, { sql, message: /^The server could not run this request \(request id [^ ]+\)$/ });
+      check('CORRUPT', reply, { sql, message: /^internal server error \(request id [^ ]+\)$/ });
       assert.equal(reply.error!.details, undefined);
       await s.root().ok('SELECT 1');
       await s.kill();
     });
   },
-  INTERNAL: { never: 'says that a program error was caught; the ones that are known are mended' },
+  INTERNAL: { never: 'reports a bug in the server, and all known bugs are fixed' },
   ...Object.fromEntries(['FILE_TOO_LARGE', 'TOO_MANY_FILES', 'MISSING_FILE', 'EXTRA_FILE', 'INVALID_MIME_TYPE',
     'FILE_NOT_FOUND', 'FILE_QUOTA', 'DISK_FULL'].map(
-    (name) => [name, { never: 'needs a file, or a small disk: files*.test.ts and full_disk.test.ts provoke it' }])),
-  CONFLICT: { never: 'comes when others write what a transaction reads: transactions.test.ts' },
-  STALE_PLAN: { never: 'makes the server plan again' },
-  ARCHIVED: { never: 'makes the server fetch the rows' },
-  AGAIN: { never: 'is between parts of the server' },
-  UNCHANGED: { never: 'is between parts of the server' },
-  DECLINED: { never: 'is between parts of the server' },
-  END: { never: 'is between parts of the server' },
+    (name) => [name, { never: 'needs a file or a small disk; tested in files*.test.ts and full_disk.test.ts' }])),
+  CONFLICT: { never: 'needs a concurrent write to rows that a transaction reads; tested in transactions.test.ts' },
+  STALE_PLAN: { never: 'internal: makes the server plan the statement again' },
+  ARCHIVED: { never: 'internal: makes the server fetch the archived rows' },
+  AGAIN: { never: 'used only inside the server' },
+  UNCHANGED: { never: 'used only inside the server' },
+  DECLINED: { never: 'used only inside the server' },
+  END: { never: 'used only inside the server' },
 };
 
 let server: Server;
@@ -516,7 +517,7 @@ describe('the error catalog', { concurrency: false }, () => {
     }
   });
   test('covers every code in api/errors.def', () => {
-    assert.ok(codes.size >= 33, 'api/errors.def is not read as it is written');
+    assert.ok(codes.size >= 33, 'too few codes were parsed from api/errors.def');
     assert.equal(codes.size, (readFileSync(join(root, 'api/errors.def'), 'utf8').match(/^KL_ERROR\(/gm) ?? []).length);
     assert.deepEqual(Object.keys(catalogue).sort(), [...codes.keys()].sort());
   });

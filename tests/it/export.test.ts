@@ -166,7 +166,7 @@ describe('an export', { concurrency: false }, () => {
     }
   });
   test('is limited to one per user per day', async () => {
-    await ann.fail('EXPORT USER DATA', 'SQL_EXECUTION_ERROR', /exported today already/);
+    await ann.fail('EXPORT USER DATA', 'SQL_EXECUTION_ERROR', /already exported today/);
     await exportOf(bob);
     assert.equal((await bob.rows('SHOW EXPORT')).length, 1);
   });

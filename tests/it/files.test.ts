@@ -77,7 +77,7 @@ describe('files', { concurrency: false }, () => {
     // Inserting a row that references the file does not grant access either.
     const own = JSON.stringify(ref).replaceAll("'", "''");
     await assert.rejects(bob.ok(`INSERT INTO f.docs VALUES (1, 'stolen', '${own}')`), /no such file/);
-    await assert.rejects(bob.ok("INSERT INTO f.docs VALUES (1, 'no file', '{\"a\":1}')"), /takes files only/);
+    await assert.rejects(bob.ok("INSERT INTO f.docs VALUES (1, 'no file', '{\"a\":1}')"), /accepts only files/);
     assert.equal(await status(bob), 404);
   });
 
@@ -128,9 +128,9 @@ describe('files', { concurrency: false }, () => {
     await refused('INVALID_INPUT', /stream or system/, alice, "INSERT INTO f.s VALUES (1, FILE('a'))", one);
     await refused('INVALID_INPUT', /no FILE column/, alice, "INSERT INTO f.plain VALUES (1, FILE('a'))", one);
     for (const lost of ["INSERT INTO f.docs VALUES (7, FILE('a'))", "UPDATE f.docs SET note = FILE('a') WHERE TRUE"]) {
-      await refused('INVALID_INPUT', /writes no FILE column/, alice, lost, one);
+      await refused('INVALID_INPUT', /does not write to a FILE column/, alice, lost, one);
     }
-    await refused('INVALID_INPUT', /INSERT or an UPDATE/, alice, "SELECT FILE('a')", one);
+    await refused('INVALID_INPUT', /require an INSERT or UPDATE/, alice, "SELECT FILE('a')", one);
     await refused('PERMISSION_DENIED', /./, alice, "INSERT INTO f.hidden VALUES (1, FILE('a'))", one);
     const json = await alice.sql(insert);
     assert.equal(json.error?.code, 'INVALID_INPUT');
@@ -292,7 +292,7 @@ describe('files', { concurrency: false }, () => {
     const ref = await alice.value('SELECT scan FROM f.docs WHERE id = 60');
     const stolen = String(await bob.value('SELECT FILE_URL($1, 60)', [ref]));
     assert.equal(await status(stolen), 404);
-    await assert.rejects(alice.value(link, [0]), /1 to 604800 seconds/);
+    await assert.rejects(alice.value(link, [0]), /between 1 and 604800 seconds/);
     const short = String(await alice.value(link, [1]));
     await eventually(async () => assert.equal(await status(short), 403));
     await alice.ok('DELETE FROM f.docs WHERE id = 60');

@@ -52,7 +52,7 @@ describe('files with fault injection', { concurrency: 2 }, () => {
   const random = seeded('files and faults');
   for (const point of points) {
     for (const how of ['', '!']) {
-      test(`${point} ${how ? 'kills' : 'fails'}`, async () => {
+      test(`rows and files stay consistent after a ${how ? 'crash' : 'failure'} at ${point}`, async () => {
         for (let round = 0; round < scaled(1); round++) {
           const server = await Server.start();
           await setUp(server.root());

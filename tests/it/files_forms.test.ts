@@ -87,7 +87,7 @@ test('unknown form fields do not count against memory limits, and duplicate part
   assert.equal(reply.status, 200, await reply.text());
   const twice = await post(sql, ['name="sql"', 'SELECT 2']);
   assert.deepEqual([twice.http, twice.error?.code], [400, 'INVALID_INPUT']);
-  assert.match(twice.error!.message, /two parts are named sql/);
+  assert.match(twice.error!.message, /two parts are named "sql"/);
 });
 
 test('huge ranges are clamped, and unsupported or invalid ranges are ignored', async () => {

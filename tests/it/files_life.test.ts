@@ -160,7 +160,7 @@ describe('files and their rows', { concurrency: false }, () => {
     assert.match(check(server.dataDir), /all is well/);
     const [name] = stored('ann').filter((f) => f.includes('-a.'));
     writeFileSync(join(server.dataDir, 'storage/user/ann', name!), 'changed');
-    assert.match(check(server.dataDir), /is not what was written/);
+    assert.match(check(server.dataDir), /does not match its recorded size or checksum/);
     await server.start();
   });
 });
@@ -175,7 +175,8 @@ test("files count against their user's quota until they are removed", async () =
   const bob = await server.createUser('bob');
   const short = "INSERT INTO f.short (id, scan) VALUES ($1, FILE('a'))";
   const full = (have: number, more: number) =>
-    refused('FILE_QUOTA_EXCEEDED', new RegExp(`'ann' may have 1000 bytes .*: they have ${have}, and ${more} more`),
+    refused('FILE_QUOTA_EXCEEDED',
+      new RegExp(`"ann" are limited to 1000 bytes .*: ${have} bytes are in use, and ${more} more`),
       ann, insert, { a: 'x'.repeat(more) }, [99]);
   await uploaded(ann, insert, { a: 'a'.repeat(300) }, [1]);
   await uploaded(ann, insert, { a: 'a'.repeat(300) }, [2]); // stored once, but counted for each row
@@ -286,16 +287,16 @@ describe('files in a remote storage', { concurrency: false }, () => {
     const reply = await download(root, server.url, 'f.docs', { sub: ref.sub, at: ref.id });
     await assert.rejects(reply.arrayBuffer());
     await proxy.calm();
-    assert.match(server.log(), /is not what was written/);
+    assert.match(server.log(), /is corrupt: checksum mismatch/);
   });
 
   test('an unreachable storage fails the statement, and the server keeps running', async () => {
     await proxy.make({ kind: 'refuse' });
-    await refused('OVERLOADED', /does not answer/, root, insert, { a: 'x' }, [2]);
+    await refused('OVERLOADED', /is not responding/, root, insert, { a: 'x' }, [2]);
     assert.deepEqual(await root.rows('SELECT id FROM f.docs'), [['1']]);
     const ref = await reference(root, 'SELECT scan FROM f.docs');
     assert.equal((await download(root, server.url, 'f.docs', { sub: ref.sub, at: ref.id })).status, 503);
-    assert.match(server.log(), /storage 'away'/);
+    assert.match(server.log(), /storage "away"/);
     assert.equal(readFileSync(server.logFile, 'utf8').includes(store.secret), false);
   });
 });

@@ -116,7 +116,7 @@ class Model {
   }
 }
 
-const skip = isSanitized && 'the clock is moved by a preload';
+const skip = isSanitized && 'moving the clock needs LD_PRELOAD';
 test('rows and their files match a model over many simulated hours', { skip }, async () => {
   const random = seeded('files and a model');
   const clock = movedClock();

@@ -35,7 +35,7 @@ const write = (socket: Socket, bytes: string | Buffer): Promise<void> =>
 const answer = (socket: Socket): Promise<{ status: number; json: { error?: { code: string; message: string } } }> =>
   new Promise((done, fail) => {
     let text = '';
-    socket.on('error', fail).on('end', () => fail(new Error(`no answer but: ${text}`)));
+    socket.on('error', fail).on('end', () => fail(new Error(`incomplete response: ${text}`)));
     socket.setEncoding('latin1').on('data', (more: string) => {
       text = (text + more).replace('HTTP/1.1 100 Continue\r\n\r\n', '');
       const [head, body] = text.split(/\r\n\r\n([^]*)/);
@@ -120,7 +120,7 @@ describe('uploads', { concurrency: false }, () => {
       const [staged] = filesBelow(join(small.dataDir, 'tmp'));
       assert.ok(statSync(join(small.dataDir, 'tmp', staged)).size > 1_500_000);
     });
-    await refused('FILE_QUOTA_EXCEEDED', /are larger than the user's files may be together/, ann, insert, file);
+    await refused('FILE_QUOTA_EXCEEDED', /exceed the per-user file quota/, ann, insert, file);
     endless.destroy();
     await eventually(() => uploaded(ann, insert, file));
     await small.stop();

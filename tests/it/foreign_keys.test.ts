@@ -263,27 +263,27 @@ test('foreign keys hold over the PostgreSQL protocol, in READ COMMITTED and for 
   const connect = () => Wire.connect(server, { user: 'token', password: server.rootToken() });
   const [a, b] = [await connect(), await connect()];
   const said = async (wire: Wire, ...what: (string | Buffer)[]) => (await wire.ask(...what)).join('|');
-  await root.all(`CREATE NAMESPACE door; CREATE SHARED TABLE door.p (id INT PRIMARY KEY);
-    CREATE SHARED TABLE door.c (id INT PRIMARY KEY, p INT REFERENCES door.p DEFERRABLE);
-    INSERT INTO door.p VALUES (1), (2)`);
-  const [child, parent] = ['INSERT INTO door.c VALUES (#, #)', 'DELETE FROM door.p WHERE id = #'];
+  await root.all(`CREATE NAMESPACE wire; CREATE SHARED TABLE wire.p (id INT PRIMARY KEY);
+    CREATE SHARED TABLE wire.c (id INT PRIMARY KEY, p INT REFERENCES wire.p DEFERRABLE);
+    INSERT INTO wire.p VALUES (1), (2)`);
+  const [child, parent] = ['INSERT INTO wire.c VALUES (#, #)', 'DELETE FROM wire.p WHERE id = #'];
   for (const [id, first, second] of [['1', child, parent], ['2', parent, child]] as const) {
     await a.rows(`BEGIN; ${first.replaceAll('#', id)}`);
     await b.rows(second.replaceAll('#', id));
-    await a.ask('SELECT count(*) FROM door.p');
+    await a.ask('SELECT count(*) FROM wire.p');
     assert.doesNotMatch(await said(a, 'COMMIT'), /COMMIT/);
   }
-  assert.equal(await count('door.c WHERE p NOT IN (SELECT id FROM door.p)'), 0);
+  assert.equal(await count('wire.c WHERE p NOT IN (SELECT id FROM wire.p)'), 0);
 
-  const copy = (row: string) => said(a, 'COPY door.c FROM STDIN', copyData(row), copyDone);
+  const copy = (row: string) => said(a, 'COPY wire.c FROM STDIN', copyData(row), copyDone);
   assert.match(await copy('7\t7\n'), /23503/);
   await a.rows('BEGIN; SET CONSTRAINTS ALL DEFERRED');
   assert.match(await copy('7\t7\n'), /COPY 1/);
   assert.match(await said(a, 'COMMIT'), /23503/);
   await a.rows('BEGIN; SET CONSTRAINTS ALL DEFERRED');
   await copy('7\t7\n');
-  assert.match(await said(a, 'INSERT INTO door.p VALUES (7); COMMIT'), /COMMIT/);
-  assert.equal(await count('door.c WHERE p = 7'), 1);
+  assert.match(await said(a, 'INSERT INTO wire.p VALUES (7); COMMIT'), /COMMIT/);
+  assert.equal(await count('wire.c WHERE p = 7'), 1);
   a.close();
   b.close();
 });

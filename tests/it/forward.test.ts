@@ -141,7 +141,7 @@ describe('a follower', { concurrency: false }, () => {
     await eventually(async () => assert.equal(await root.value(
       "SELECT count(*) FROM system.audit_log WHERE action = 'EXECUTE_AS_USER' AND subject_user_id = 'mia'"), '3'));
     await socket.close();
-    assert.doesNotMatch(follower.log(), /not recorded|recorded here/);
+    assert.doesNotMatch(follower.log(), /not record|recorded only in|could not be written to the audit log/);
   });
 
   test('reports its role at the health endpoints', async () => {
@@ -218,7 +218,7 @@ test('a request with the local root token is not forwarded unencrypted to anothe
   const first = await findLeader(servers);
   const refused = await servers.find((n) => n !== first)!.root().sql('CREATE NAMESPACE n');
   assert.equal(refused.http, 401);
-  assert.match(JSON.stringify(refused), /in clear: log in .* http:\/\/192\.0\.2\.1:8080/);
+  assert.match(JSON.stringify(refused), /without TLS; log in .* http:\/\/192\.0\.2\.1:8080/);
   await first.root().ok('CREATE NAMESPACE n');
   await Promise.all(servers.map((n) => n.stop()));
 });

@@ -63,7 +63,7 @@ async function isWritable(expected: boolean): Promise<void> {
   const health = await fetch(`${server.url}/health`);
   assert.equal(health.status, expected ? 200 : 503);
   assert.equal(((await health.json()) as { status: string }).status, expected ? 'healthy' : 'unhealthy');
-  assert.equal((await fetch(`${server.url}/health/ready`)).status, 200, 'reading goes on');
+  assert.equal((await fetch(`${server.url}/health/ready`)).status, 200, 'reads still work');
   assert.equal((await scrape(server.url)).get('writable'), expected ? 1 : 0);
 }
 
@@ -185,13 +185,13 @@ test('writes survive a repeatedly full disk and kill -9', { skip, timeout: 300_0
       const left = random.pick([0, 0, mib, 6 * mib]);
       await eventually(() => {
         fill(left); // repeated, because compactions free space
-        assert.ok(writers.every((w, k) => w.refused.size > before[k]! + 3), 'writes go on although the disk is full');
+        assert.ok(writers.every((w, k) => w.refused.size > before[k]! + 3), 'writes succeed on a full disk');
       });
       const acked = writers.map((w) => w.acked.size);
       makeRoom();
       if (i < 5) {
         const areWriting = (): boolean => writers.every((w, k) => w.acked.size > acked[k]! + 3);
-        await eventually(() => assert.ok(areWriting(), 'no write although there is room'), 20_000);
+        await eventually(() => assert.ok(areWriting(), 'writes fail although there is free space'), 20_000);
       }
     }
     await server.kill();
@@ -200,8 +200,8 @@ test('writes survive a repeatedly full disk and kill -9', { skip, timeout: 300_0
     await server.start();
     const there = new Set((await root.rows('SELECT id FROM d.t')).map((r) => Number(r[0])));
     for (const w of writers) {
-      assert.deepEqual([...w.acked].filter((id) => !there.has(id)), [], 'acknowledged and lost');
-      assert.deepEqual([...w.refused].filter((id) => there.has(id)), [], 'refused, and there');
+      assert.deepEqual([...w.acked].filter((id) => !there.has(id)), [], 'acknowledged rows were lost');
+      assert.deepEqual([...w.refused].filter((id) => there.has(id)), [], 'rejected rows were stored');
     }
     makeRoom();
     await soon("INSERT INTO d.t VALUES (-1, 'x')");

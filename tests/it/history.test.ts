@@ -49,7 +49,7 @@ class Moments {
   async compare(who: Client): Promise<void> {
     for (const [n, { moment, answers }] of this.noted.entries()) {
       for (const [i, sql] of this.queries.entries()) {
-        assert.deepEqual(await who.rows(`${sql} AS OF $1`, [moment]), answers[i], `moment ${n}: ${sql}`);
+        assert.deepEqual(await who.rows(`${sql} AS OF $1`, [moment]), answers[i], `snapshot ${n}: ${sql}`);
       }
     }
   }

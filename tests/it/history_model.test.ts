@@ -271,7 +271,8 @@ test(`${HISTORIES} random histories match the model`, async () => {
   }
 
   // Concurrent users make the outcomes vary between runs, so the rare ones may need more steps.
-  const missing = () => ['AS OF', 'restored: back to', 'removed', 'returned', 'skipped: duplicate', 'skipped: rows of']
+  const missing = () => ['AS OF', 'restored: reverted only', 'removed', 'returned', 'skipped: duplicate',
+    'skipped: rows of']
     .filter((outcome) => !Object.keys(counts).some((what) => what.startsWith(outcome)));
   for (let extra = 0; extra < 30 && missing().length > 0; extra++) {
     await Promise.all(users.map((user) => user.run(2 * STEPS)));

@@ -74,7 +74,7 @@ function isError(r: { status: number; json: any; text: string }, http: number, c
 }
 
 describe('response format', () => {
-  test('rows', async () => {
+  test('a SELECT returns its schema, rows and row count', async () => {
     const r = await sqlRaw(JSON.stringify({ sql: "SELECT 1 AS one, 'x' AS t, NULL AS n, true AS b, 1.5 AS d" }));
     assert.equal(r.status, 200);
     assert.match(r.headers.get('content-type')!, /^application\/json/);
@@ -223,7 +223,7 @@ describe('errors of /v1/api/sql', () => {
       const replies = await Promise.all(Array.from({ length: 40 }, () => r.sql('SELECT 1')));
       const refilled = 5 * Math.floor((performance.now() - start) / 1000);
       const limited = replies.filter((x) => x.http === 429);
-      assert.ok(refused.length >= 25 - refilled && refused.length < 40, `${refused.length} of 40 refused`);
+      assert.ok(limited.length >= 25 - refilled && limited.length < 40, `${limited.length} of 40 rejected`);
       assert.equal(limited[0].error!.code, 'RATE_LIMIT_EXCEEDED');
     } finally {
       await slow.stop();
@@ -232,7 +232,7 @@ describe('errors of /v1/api/sql', () => {
 });
 
 describe('parameters', () => {
-  test('kinds', async () => {
+  test('JSON values are converted to the column types', async () => {
     await root.message(
       "CREATE TABLE n.p (id BIGINT PRIMARY KEY, i INT, d DOUBLE, b BOOLEAN, t TEXT, ts TIMESTAMP, j JSON, " +
       "e EMBEDDING(3), y BYTES) WITH (TYPE='USER')");
@@ -317,7 +317,7 @@ describe('several statements', () => {
 });
 
 describe('routes', () => {
-  test('health', async () => {
+  test('the health endpoints report a healthy single server', async () => {
     for (const path of ['/health', '/v1/api/healthcheck']) {
       const r = await raw(path, {});
       assert.equal(r.status, 200);
@@ -339,7 +339,7 @@ describe('routes', () => {
   test('an unknown route or a wrong method is rejected', async () => {
     const nope = await raw('/nope', {});
     assert.equal(nope.status, 404);
-    assert.match(nope.json.message, /nothing at \/nope/);
+    assert.match(nope.json.message, /no endpoint at \/nope/);
     assert.equal((await raw('/v1/api/nope', { method: 'POST' })).status, 404);
     const wrong = await raw('/v1/api/sql', { headers: { authorization: `Bearer ${root.token}` } });
     assert.ok(wrong.status === 404 || wrong.status === 405, String(wrong.status));
@@ -362,7 +362,7 @@ describe('routes', () => {
     assert.ok(['*', 'https://app.example'].includes(r.headers.get('access-control-allow-origin')!));
     const failed = await raw('/v1/api/sql', { method: 'POST', headers: { origin: 'https://app.example' }, body: '{}' });
     assert.equal(failed.status, 401);
-    assert.ok(failed.headers.get('access-control-allow-origin'), 'errors carry it too');
+    assert.ok(failed.headers.get('access-control-allow-origin'), 'error responses have CORS headers too');
   });
   test('CORS: only the configured origins are allowed', async () => {
     const s = await Server.start(
@@ -484,7 +484,7 @@ describe('authentication', () => {
       assert.ok(['INVALID_CREDENTIALS', 'MISSING_AUTHORIZATION'].includes(r.json.error.code), r.text);
     }
   });
-  test('tokens', async () => {
+  test('forged, expired and otherwise invalid tokens are rejected', async () => {
     await bearer(jwt(claims())).ok('SELECT 1'); // the valid baseline for the cases below
     const now = Math.floor(Date.now() / 1000);
     await refused(jwt(claims(), 'another-secret-another-secret-another'));
@@ -550,7 +550,7 @@ describe('auth routes', () => {
   const cookies = (h: Headers) => Object.fromEntries(h.getSetCookie().map((c) => [c.split('=')[0], c]));
   const rfc3339 = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?[+-]\d\d:\d\d$/;
 
-  test('login', async () => {
+  test('login returns the user, tokens and cookies', async () => {
     const r = await post('login', { user: 'dora', password: 'Long-Enough-7!' });
     assert.equal(r.status, 200, r.text);
     assert.equal(r.json.user.id, 'dora');
@@ -592,7 +592,7 @@ describe('auth routes', () => {
     assert.equal(setup.status, 428, setup.text);
     assert.equal(setup.json.error, 'setup_required');
   });
-  test('me', async () => {
+  test('/me identifies the user by header or cookie', async () => {
     const login = await post('login', { user: 'uma', password: 'Long-Enough-7!' });
     const byHeader = await raw('/v1/api/auth/me', { headers: { authorization: `Bearer ${login.json.access_token}` } });
     assert.equal(byHeader.status, 200);
@@ -753,7 +753,7 @@ describe('roles', () => {
       /DBA cannot grant System role/);
     await root.fail("DROP USER 'root'");
   });
-  test('tables', async () => {
+  test('service accounts can create and alter tables, and only administrators can drop them', async () => {
     for (const sql of ["CREATE TABLE n.x (id INT PRIMARY KEY) WITH (TYPE='USER')", 'ALTER TABLE n.u ADD COLUMN z TEXT',
       'DROP TABLE n.u', "CREATE TABLE n.x (id INT PRIMARY KEY) WITH (TYPE='SHARED')"]) {
       await user.fail(sql, 'PERMISSION_DENIED');
@@ -832,7 +832,7 @@ describe('roles', () => {
     await root.fail("EXECUTE AS USER 'uma' (SELECT 1; SELECT 2)");
     await user.message('DELETE FROM n.u WHERE TRUE');
   });
-  test('users', async () => {
+  test('CREATE, ALTER and DROP USER validate their input and report the result', async () => {
     assert.equal(
       await root.message("CREATE USER 'temp' WITH PASSWORD 'Long-Enough-7!' ROLE user"), "User 'temp' created");
     await root.fail("CREATE USER 'temp' WITH PASSWORD 'Long-Enough-7!' ROLE user", 'SQL_EXECUTION_ERROR',

@@ -57,7 +57,7 @@ test('an indexed HYBRID search returns the top rows of a scan and reads few othe
   assert.equal(await rowsRead('plain'), n);
   assert.ok(await agreement() >= 0.95);
   assert.ok(await agreement('WHERE kind = 1') >= 0.95);
-  assert.ok(await agreement('WHERE id < 20') === 1, 'few rows pass: all are looked at');
+  assert.ok(await agreement('WHERE id < 20') === 1, 'a selective filter gives exact results');
 });
 
 test('a HYBRID search sees inserts and deletes immediately', async () => {

@@ -67,7 +67,7 @@ test('reusing a key for a different request is rejected', async () => {
     assert.deepEqual([reply.http, reply.error?.code], [422, 'IDEMPOTENCY_KEY_REUSED'], JSON.stringify(other));
   }
   assert.equal(await count(ann, 'i.keyed'), 1);
-  assert.equal((await once(root, 'k2', sql)).repeated, false, 'keys of other users are others');
+  assert.equal((await once(root, 'k2', sql)).repeated, false, 'each user has separate keys');
 });
 
 test('reusing a key with EXECUTE AS for a different user is rejected', async () => {
@@ -83,7 +83,7 @@ test('reusing a key with EXECUTE AS for a different user is rejected', async () 
   isReuse(await as('ben', 'own'));
 
   const replies = await Promise.all(Array.from({ length: 10 }, (_, i) => as(i % 2 ? 'ann' : 'ben', 'at once')));
-  assert.equal(replies.filter((r) => r.http === 200 && !r.repeated).length, 1, 'one of them did it');
+  assert.equal(replies.filter((r) => r.http === 200 && !r.repeated).length, 1, 'exactly one request ran');
   replies.filter((r) => r.http !== 200).forEach(isReuse);
   assert.equal(replies.filter((r) => r.http !== 200).length, 5);
 });
@@ -115,7 +115,7 @@ test('concurrent requests with the same key run once', async () => {
     for (const [i, sql] of requests.entries()) {
       const replies = await Promise.all(Array.from({ length: 12 }, () => once(ann, `r${round}.${i}`, sql)));
       assert.deepEqual(replies.map((r) => r.http), replies.map(() => 200), JSON.stringify(replies[0]));
-      assert.equal(replies.filter((r) => !r.repeated).length, 1, 'one of them did it');
+      assert.equal(replies.filter((r) => !r.repeated).length, 1, 'exactly one request ran');
       replies.forEach((r) => assert.deepEqual(r.results, replies[0].results));
     }
     assert.deepEqual([await count(ann, 'i.mine'), await count(ann, 'i.keyed')], [2, 2]);
@@ -149,7 +149,7 @@ test('each request runs exactly once across kill -9', { timeout: 60_000 }, async
         assert.deepEqual([reply.repeated, reply.results], [true, answers.get(id)]);
       }
     }
-    assert.equal(await count(root, 'i.ours', "text LIKE 'killed %'"), n, 'each is there once');
+    assert.equal(await count(root, 'i.ours', "text LIKE 'killed %'"), n, 'each row exists once');
   }
 });
 
@@ -158,17 +158,17 @@ test('invalid keys and unsupported requests are rejected, and reads ignore the k
   const refused: [string, string | object, RegExp][] = [
     ['', insert, /^Idempotency-Key must have 1 to 255 bytes$/],
     ['k'.repeat(256), insert, /^Idempotency-Key must have 1 to 255 bytes$/],
-    ['k5', `BEGIN; ${insert}; COMMIT`, /is one transaction: leave out BEGIN and COMMIT/],
-    ['k5', `${insert}; EXECUTE AS USER 'ann' (${insert})`, /can run as one user only/],
+    ['k5', `BEGIN; ${insert}; COMMIT`, /is one transaction and cannot contain BEGIN/],
+    ['k5', `${insert}; EXECUTE AS USER 'ann' (${insert})`, /can run as only one user/],
     ['k5', 'CREATE TABLE i.no (id INT)', /is not allowed in this transaction/],
-    ['k5', 'INSERT INTO i.passing VALUES (1)', /^A request for a STREAM table has no Idempotency-Key/],
+    ['k5', 'INSERT INTO i.passing VALUES (1)', /^a request for a STREAM table cannot use an Idempotency-Key/],
     ['k5', "INSERT INTO i.mine (text) SELECT repeat('x', 1000) FROM generate_series(1, 100) RETURNING text",
-      /is kept, and may have 65536 bytes/],
+      /Idempotency-Key exceeds the limit of 65536 bytes/],
     ['k5', "INSERT INTO i.mine (text) SELECT repeat('x', 100) FROM generate_series(1, 50000) RETURNING text",
-      /is kept, and may have 65536 bytes/],
+      /Idempotency-Key exceeds the limit of 65536 bytes/],
   ];
   const definition = await once(root, 'k5', 'CREATE TABLE i.no (id INT)');
-  assert.match(definition.error!.hint ?? '', /without an Idempotency-Key/);
+  assert.match(definition.error!.hint ?? '', /Send it without the key/);
   const before = await count(root, 'i.mine');
   for (const [key, request, message] of refused) {
     const reply = await once(root, key, request);
@@ -178,7 +178,7 @@ test('invalid keys and unsupported requests are rejected, and reads ignore the k
   assert.equal(await count(root, 'i.mine'), before);
   assert.equal((await once(root, 'k'.repeat(255), insert)).http, 200);
   assert.equal((await once(root, 'k6', 'SELECT 1')).http, 200);
-  assert.equal((await once(root, 'k6', 'SELECT 2')).repeated, false, 'what only reads is read anew');
+  assert.equal((await once(root, 'k6', 'SELECT 2')).repeated, false, 'a read-only request runs again');
   assert.equal((await once(root, 'k6', 'SHOW TABLES')).http, 200);
 });
 

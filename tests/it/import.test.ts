@@ -100,7 +100,7 @@ describe('import --create', () => {
     const file = write('new.csv', `id,Order Date,zip,price,exact,ok,at,seen,meta,key,none
 1,2026-01-31,01234,5,1.25,true,2026-01-31 10:00,2026-01-31T10:00:00Z,{},${uuid},
 2,2026-02-01,99999,5.5,0.12345678901234567890,FALSE,2026-01-31 10:00:01.5,2026-01-31 10:00:00+02,[1],${uuid},\n`);
-    assert.match(kalam(['import', file, 'f.made']).err, /no table f\.made[^]*--create/);
+    assert.match(kalam(['import', file, 'f.made']).err, /table "f\.made" does not exist[^]*--create/);
     assert.match(kalam(['import', file, 'f.made', '--create', 'user']).err, /--yes/);
     assert.match(mustImport(file, 'f.made', '--create', 'user', '--yes').out, /^Imported 2 rows into f\.made/);
     const types = await root().rows(`SELECT column_name, data_type FROM information_schema.columns
@@ -112,8 +112,8 @@ describe('import --create', () => {
       [['2', '99999', '0.12345678901234567890']]);
     mustImport(file, 'f.made', '--skip-existing'); // "Order Date" must map to the column order_date again
     assert.equal(await root().value('SELECT count(*) FROM f.made'), '2');
-    assert.match(mustImport(file, 'f.made', '--skip-existing').out, /^Imported 0 rows into f\.made, 2 were there/);
-    assert.match(kalam(['import', file, 'f.made']).err, /2 of them have a key that is there already.*--skip-existing/);
+    assert.match(mustImport(file, 'f.made', '--skip-existing').out, /^Imported 0 rows into f\.made, 2 already existed/);
+    assert.match(kalam(['import', file, 'f.made']).err, /2 of them have a key that already exists.*--skip-existing/);
   });
   test('works for a service account in an existing namespace', async () => {
     await root().ok("CREATE USER 'svc' WITH PASSWORD 'Long-Enough-7!' ROLE 'service'");
@@ -144,7 +144,7 @@ describe('invalid rows', () => {
     const said = new Map(r.err.split('\n').filter((l) => l.startsWith(file))
       .map((l) => l.slice(file.length + 1).split(/: (.*)/) as [string, string]));
     assert.match(said.get('3')!, /^n: invalid input syntax for type int.*"x"/);
-    assert.match(said.get('4')!, /^it has 2 values for 3 columns/);
+    assert.match(said.get('4')!, /^row has 2 values for 3 columns/);
     assert.match(said.get('5')!, /check/i);
     assert.match((said.get('2') ?? said.get('5007'))!, /Primary key/); // the duplicate that was inserted second
     assert.equal(said.size, 4);
@@ -159,19 +159,19 @@ describe('invalid rows', () => {
   test('an unterminated quote rejects only its own line', async () => {
     await root().all('CREATE TABLE f.quote (id INT, body TEXT)');
     const r = kalam(['import', write('quote.csv', 'id,body\n1,a\n2,"b\n3,c\n'), 'f.quote']);
-    assert.match(r.err, /:3: a quote is not closed/);
+    assert.match(r.err, /:3: unterminated quoted field/);
     assert.deepEqual(await root().rows('SELECT id, body FROM f.quote ORDER BY id'), [[1, 'a'], [3, 'c']]);
   });
   test('an invalid JSON line rejects only that line', async () => {
     await root().all('CREATE TABLE f.lines (id INT, body TEXT)');
     const r = kalam(['import', '-', 'f.lines', '--format', 'jsonl'], '{"id":1}\n{"id":2,"body":"\n{"id":3}\n7\n');
-    assert.equal(r.err.match(/^standard input:[24]: it is no JSON object$/gm)?.length, 2, r.err);
+    assert.equal(r.err.match(/^standard input:[24]: row is not a JSON object$/gm)?.length, 2, r.err);
     assert.equal(await root().value('SELECT sum(id) FROM f.lines'), '4');
   });
   test('an unknown column is reported before any row is imported', async () => {
     const r = kalam(['import', write('other.csv', 'id,colour\n1,red\n'), 'f.lines']);
     assert.equal(r.status, 1);
-    assert.match(r.err, /f\.lines has no column for "colour"[^]*id, body/);
+    assert.match(r.err, /f\.lines has no column that matches "colour"[^]*id, body/);
   });
 });
 
@@ -186,7 +186,7 @@ describe('import sources and options', () => {
   test('reads the encodings and line endings of Excel on Windows and on old Macs', async () => {
     await root().all('CREATE TABLE f.excel (id INT PRIMARY KEY, body TEXT)');
     writeFileSync(path('windows.csv'), Buffer.from('id;body\r\n1;M\xfcller\r\n2;\x80 5\r\n', 'latin1'));
-    assert.match(kalam(['import', 'windows.csv', 'f.excel']).err, /windows\.csv:2: it is not valid UTF-8/);
+    assert.match(kalam(['import', 'windows.csv', 'f.excel']).err, /windows\.csv:2: row is not valid UTF-8/);
     mustImport('windows.csv', 'f.excel', '--encoding', 'windows-1252');
     writeFileSync(path('unicode.tsv'), Buffer.from('\ufeffid\tbody\r\n3\tŁódź\r\n', 'utf16le'));
     mustImport('unicode.tsv', 'f.excel');
@@ -205,7 +205,7 @@ describe('import sources and options', () => {
     must('export', 'SELECT n FROM f.packed ORDER BY n', 'again.csv.gz');
     assert.deepEqual(gunzipSync(readFileSync(path('again.csv.gz'))), gunzipSync(packed));
     writeFileSync(path('cut.csv.gz'), packed.subarray(0, packed.length / 2));
-    assert.match(kalam(['import', 'cut.csv.gz', 'f.packed']).err, /not whole/);
+    assert.match(kalam(['import', 'cut.csv.gz', 'f.packed']).err, /compressed file is truncated/);
   });
   test('downloads a file from a URL, follows redirects and reports HTTP errors', async () => {
     await root().all('CREATE TABLE f.web (n INT)');
@@ -238,8 +238,8 @@ describe('import sources and options', () => {
     must('export', 'f.web', 'n.parquet');
     assert.deepEqual(await get('/n.parquet'), [0, '']);
     assert.equal(await root().value('SELECT sum(n) FROM f.web'), '899970000');
-    for (const [name, why] of [['/cut.csv', /middle of its answer|connection lost/], ['/no.csv', /status 404/],
-      ['/round.csv', /moved more than 5 times/]] as const) {
+    for (const [name, why] of [['/cut.csv', /middle of its response|connection lost/], ['/no.csv', /status 404/],
+      ['/round.csv', /too many redirects \(maximum 5\)/]] as const) {
       const [code, err] = await get(name);
       assert.equal(code, 1);
       assert.match(err, why);
@@ -308,7 +308,7 @@ describe('an interrupted import', () => {
     child.stdin.end();
     await eventually(async () => assert.notEqual(await root().value('SELECT count(*) FROM f.killed'), '0'));
     await server.kill();
-    assert.equal(child.exitCode, null, 'it has ended too early to be disturbed');
+    assert.equal(child.exitCode, null, 'the import finished before the server was killed');
     await server.start();
     const { code, err } = await end;
     assert.equal(code, 0, err);
@@ -342,8 +342,9 @@ describe('export', () => {
       assert.match(must('export', 'f.empty', `empty.${format}`).out, /^Exported 0 rows/);
       assert.match(mustImport(`empty.${format}`, 'f.empty').out, /^Imported 0 rows/);
     }
-    assert.match(kalam(['import', 'empty.jsonl', 'f.void', '--create', 'shared', '--yes']).err, /no rows to make/);
-    assert.match(kalam(['import', '-', 'f.empty', '--format', 'csv']).err, /no line with the names/);
+    assert.match(kalam(['import', 'empty.jsonl', 'f.void', '--create', 'shared', '--yes']).err,
+      /cannot create a table from .*, because it has no rows/);
+    assert.match(kalam(['import', '-', 'f.empty', '--format', 'csv']).err, /has no header line/);
   });
   test('writes the result of a query to standard output', () => {
     const r = must('export', "SELECT 1 AS a, 'x;y' AS b, NULL AS c", '-', '--format', 'csv', '--delimiter', ';');
@@ -376,8 +377,8 @@ describe('\\copy', () => {
     assert.equal(readFileSync(path('out.jsonl'), 'utf8'),
       '{"id":1,"body":"a","n":7}\n{"id":2,"body":"b","n":8}\n{"id":3,"body":null,"n":null}\n' +
       '{"id":4,"body":null,"n":null}\n');
-    for (const [line, why] of [['f.c', /wants a table/], ["f.c TO 'x.csv' BINARY", /BINARY/],
-      ["f.c FROM PROGRAM 'ls'", /programs/]] as const) {
+    for (const [line, why] of [['f.c', /requires a table/], ["f.c TO 'x.csv' BINARY", /BINARY/],
+      ["f.c FROM PROGRAM 'ls'", /does not support PROGRAM/]] as const) {
       assert.match(kalam(['-c', `\\copy ${line}`]).err, why);
     }
   });

@@ -97,7 +97,7 @@ for (const type of ['USER', 'SHARED']) {
       await sleep(100); // lets some writes run after the build
       stop = true;
       await Promise.all(writers);
-      console.log(`${type}: built in ${a.ms} and ${b.ms} ms; the slowest write took ${slowest} ms; ${refused} refused`);
+      console.log(`${type}: built in ${a.ms} and ${b.ms} ms; slowest write: ${slowest} ms; ${refused} rejected`);
       await exact(table, `${type}_k`.toLowerCase(), 'k');
 
       // Build unique indexes while writers create and remove duplicates.
@@ -133,7 +133,7 @@ for (const type of ['USER', 'SHARED']) {
         }
         await root.message(`UPDATE ${table} SET u = id WHERE TRUE`);
       }
-      assert.ok(unique >= 3, `${unique} unique indexes were made`);
+      assert.ok(unique >= 3, `${unique} unique indexes were created`);
     });
 }
 

@@ -149,7 +149,7 @@ test('a table with indexes returns the same results as one without', async () =>
     const c = r.pick(clients);
     await both(c, r.chance(0.15) ? change(r) : query(r));
   }
-  assert.ok(answered > scaled(300) * 0.7, `only ${answered} statements had an answer`);
+  assert.ok(answered > scaled(300) * 0.7, `only ${answered} statements succeeded`);
 });
 
 test('a new index contains both existing rows and rows inserted during the build', async () => {

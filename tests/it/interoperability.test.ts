@@ -55,18 +55,19 @@ describe('MCP', () => {
         "arguments":{"table":"app.notes","text":2026,"vector":"null","limit":${limit}}}}`);
       assert.equal((await reply.json()).result.structuredContent.rows?.length, 2, limit);
     }
-    assert.match(await agent.fails('search', { table: 'app.notes', text: 'a', limit: 2.5 }), /whole number/);
+    assert.match(await agent.fails('search', { table: 'app.notes', text: 'a', limit: 2.5 }), /non-negative integer/);
     assert.match(await agent.fails('query', { sql, params: '[1,' }), /params must be an array/);
-    assert.match(await agent.fails('write', { statements: '[{"sql": "BEGIN"}]', reason: 'a test' }), /Leave out BEGIN/);
+    assert.match(await agent.fails('write', { statements: '[{"sql": "BEGIN"}]', reason: 'a test' }),
+      /BEGIN and COMMIT are not allowed/);
   });
 
   test('the right tool is suggested by the missing scope, not by the text of the error', async () => {
     const sql = 'DELETE FROM app.notes WHERE id = 1';
-    assert.match(await agent.fails('query', { sql }), /use the tool write/);
+    assert.match(await agent.fails('query', { sql }), /use the write tool/);
     const misleading = await Agent.create(ann, "the scope ''write''");
     const statements = [{ sql: "ALTER TOPIC app.t DROP QUERY 'q'" }];
     await server.root().ok('CREATE TOPIC app.t');
-    assert.match(await misleading.fails('write', { statements, reason: 'a test' }), /needs the scope 'topic'/);
+    assert.match(await misleading.fails('write', { statements, reason: 'a test' }), /requires the scope "topic"/);
   });
 
   test('/mcp/ is /mcp, also for a long body, and nothing is served below it', async () => {

@@ -82,7 +82,7 @@ async function attempt(who: Client, sql: string, params?: unknown[]): Promise<{ 
     }
   }
   assert.ok(reply.http < 500, `${reply.http} ${JSON.stringify(reply.error)}\nstatement: ${sql}`);
-  assert.ok(server.alive(), `the server has ended\nstatement: ${sql}\n${server.log()}`);
+  assert.ok(server.alive(), `the server has exited\nstatement: ${sql}\n${server.log()}`);
   return { ok: reply.status === 'success', code: reply.error?.code };
 }
 
@@ -217,10 +217,10 @@ describe('isolation', { concurrency: false }, () => {
         `SELECT * FROM iso.t WHERE EXISTS (SELECT * FROM ${f})`]) {
         const r = await attempt(alice, sql);
         if (/^SELECT \* FROM [a-z]/.test(sql) && r.ok) {
-          assert.fail(`runs: ${sql}`);
+          assert.fail(`unexpectedly succeeded: ${sql}`);
         }
         const admin = await attempt(root, sql);
-        assert.ok(!admin.ok || !/read_|glob|duckdb_|kl_scan|parquet|pragma|sniff/.test(f), `root may: ${sql}`);
+        assert.ok(!admin.ok || !/read_|glob|duckdb_|kl_scan|parquet|pragma|sniff/.test(f), `ran as root: ${sql}`);
       }
     }
     for (const sql of [`SELECT getenv('SECRET_VARIABLE')`,
@@ -287,7 +287,7 @@ describe('isolation', { concurrency: false }, () => {
       'GRANT ALL ON iso.t TO alice',
     ]) {
       const r = await attempt(alice, sql);
-      assert.ok(!r.ok || /FOR UPDATE/.test(sql), `runs: ${sql}`);
+      assert.ok(!r.ok || /FOR UPDATE/.test(sql), `unexpectedly succeeded: ${sql}`);
     }
   });
 
@@ -338,7 +338,7 @@ describe('isolation', { concurrency: false }, () => {
     );
   });
 
-  test('subscriptions', async () => {
+  test("subscriptions deliver only the subscriber's own rows", async () => {
     const sockets = [await Socket.open(alice), await Socket.open(bob)];
     const queries = [
       'SELECT * FROM iso.t', "SELECT v FROM iso.t WHERE v LIKE '%'",
@@ -367,7 +367,7 @@ describe('isolation', { concurrency: false }, () => {
     for (const [i, who] of [alice, bob].entries()) {
       await eventually(() => assert.ok(JSON.stringify(sockets[i].messages).includes('the last')));
       const text = JSON.stringify(sockets[i].messages);
-      assert.ok(text.includes(`${marks[who.user as 'alice']} new`), 'sees its own');
+      assert.ok(text.includes(`${marks[who.user as 'alice']} new`), 'receives its own rows');
       for (const mark of others(who)) {
         assert.ok(!text.includes(mark), `${who.user} is sent ${mark}`);
       }
@@ -393,7 +393,7 @@ describe('isolation', { concurrency: false }, () => {
     }
   });
 
-  test('views', async () => {
+  test('views run with the rows and permissions of the caller', async () => {
     const statements = [
       'SELECT * FROM iso.view_t',
       'SELECT * FROM iso.view_view',
@@ -428,11 +428,11 @@ describe('isolation', { concurrency: false }, () => {
         assert.ok(!r.ok || !/view_priv|OR REPLACE|DROP|CREATE VIEW/.test(sql) || /DESCRIBE|SHOW CREATE/.test(sql),
           `runs for ${who.user}: ${sql}`);
       }
-      assert.equal(await who.value('SELECT COUNT(*) FROM iso.view_mark'), '20', 'of each the own rows');
+      assert.equal(await who.value('SELECT COUNT(*) FROM iso.view_mark'), '20', 'the view shows only own rows');
       assert.equal(await who.value('SELECT COUNT(DISTINCT substr(w, 1, 13)) FROM iso.view_view'), '1');
     }
     assert.equal(
-      await root.value('SELECT COUNT(*) FROM iso.view_mark'), '0', 'a view runs for whoever asks, not for who made it');
+      await root.value('SELECT COUNT(*) FROM iso.view_mark'), '0', 'a view runs as the caller, not as its creator');
     assert.equal(await root.value("EXECUTE AS USER 'bob' (SELECT COUNT(*) FROM iso.view_mark)"), '20');
     await attempt(alice, "EXECUTE AS USER 'bob' (SELECT * FROM iso.view_mark)");
   });
@@ -552,7 +552,7 @@ describe('isolation', { concurrency: false }, () => {
     }
   });
 
-  test('transactions', async () => {
+  test('transactions keep the partitions of users separate', async () => {
     const n = 'SELECT COUNT(*) FROM iso.acc';
     // An authorized user accesses the partitions of two users in one transaction.
     const results =
@@ -633,7 +633,7 @@ describe('isolation', { concurrency: false }, () => {
       ok += r.ok ? 1 : 0;
     }
     console.log(`${ok} of ${n} random statements ran`);
-    assert.ok(ok > n / 20, `only ${ok} of ${n} ran: the generator is too wild`);
+    assert.ok(ok > n / 20, `only ${ok} of ${n} ran: too many generated statements are invalid`);
     assert.ok(JSON.stringify(await bob.rows('SELECT v FROM iso.t')).includes(marks.bob));
   });
 

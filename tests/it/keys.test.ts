@@ -146,7 +146,7 @@ describe('primary keys', { concurrency: false }, () => {
       await copy.connect();
       await root.ok(`INSERT INTO k.f VALUES (${100 + Number(cursor % 1000n)})`);
       await eventually(() => assert.ok([...copy.rows.values()].some((r) => r.id === 100 + Number(cursor % 1000n)),
-        `from ${cursor}: new rows come`));
+        `new rows arrive after resuming from ${cursor}`));
       copy.disconnect();
     }
   });

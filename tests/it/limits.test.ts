@@ -32,7 +32,7 @@ after(async () => {
   await server.stop();
 });
 const alive = async (what: string) => {
-  assert.ok(server.alive(), `the server has ended: ${what}\n${server.log()}`);
+  assert.ok(server.alive(), `the server exited: ${what}\n${server.log()}`);
   await root.ok('SELECT 1');
 };
 
@@ -43,7 +43,7 @@ describe('size limits', { concurrency: false }, () => {
         Array.from({ length: 5000 }, (_, k) => `(${i * 5000 + k}, 'row ${k}', ${k % 100})`).join(','));
     }
     const rows = await root.rows('SELECT id FROM l.t');
-    assert.equal(rows.length, 100_000, 'no silent limit');
+    assert.equal(rows.length, 100_000, 'the result is not truncated');
     assert.equal(new Set(rows.map((r) => r[0])).size, 100_000);
     assert.deepEqual(
       await root.rows('SELECT COUNT(*), SUM(n), MIN(id), MAX(id) FROM l.t'), [['100000', '4950000', '0', '99999']]);
@@ -144,7 +144,7 @@ describe('size limits', { concurrency: false }, () => {
         wrong.push(`${name}: ${Date.now() - started} ms, though the limit is 3000`);
       }
       if (!server.alive()) {
-        wrong.push(`${name}: THE SERVER HAS ENDED: ${server.log().slice(-500)}`);
+        wrong.push(`${name}: THE SERVER EXITED: ${server.log().slice(-500)}`);
         await server.start();
       }
       await root.ok('SELECT 1');
@@ -221,41 +221,41 @@ describe('size limits', { concurrency: false }, () => {
       [`SELECT '${'x'.repeat(1_048_577)}'`, 'INVALID_SQL', /^SQL query too long: \d+ bytes \(maximum 1048576 bytes\)$/],
       [
         "INSERT INTO l.s VALUES (1, repeat('x', 17000000))", 'SQL_EXECUTION_ERROR',
-        /row is too large: 170000\d\d bytes, at most 16777216$/
+        /row is too large: 170000\d\d bytes, the limit is 16777216$/
       ],
       [
         "INSERT INTO l.s SELECT 1, repeat('x', 17000000)", 'SQL_EXECUTION_ERROR',
-        /row is too large: 170000\d\d bytes, at most 16777216$/
+        /row is too large: 170000\d\d bytes, the limit is 16777216$/
       ],
       [
         `BEGIN; ${
           Array.from({ length: 8 }, (_, k) =>
             `INSERT INTO l.s SELECT ${k * 100} + i, repeat('x', 1000000) FROM generate_series(1, 15) g(i)`).join(';')
         }; COMMIT`,
-        'SQL_EXECUTION_ERROR', /Transaction '[0-9a-f-]{36}' exceeded buffer limit of 104857600 bytes and was aborted$/
+        'SQL_EXECUTION_ERROR', /transaction "[0-9a-f-]{36}" exceeded buffer limit of 104857600 bytes and was aborted$/
       ],
       [
         "INSERT INTO l.s SELECT i, repeat('x', 1000000) FROM generate_series(1, 600) g(i)", 'SQL_EXECUTION_ERROR',
-        /the request needs more memory than a user may have \(268435456 bytes, limits\.user_memory_bytes\)/
+        /request exceeds the per-user memory limit of 268435456 bytes \(limits\.user_memory_bytes\)/
       ],
       [
         "SELECT repeat('x', 1000000) FROM generate_series(1, 100) g(i)", 'SQL_EXECUTION_ERROR',
-        /The result is larger than 67108864 bytes \(limits\.max_result_bytes\)/
+        /the result exceeds the limit of 67108864 bytes \(limits\.max_result_bytes\)/
       ],
       [
         'SELECT i FROM generate_series(1, 20000000) g(i)', 'SQL_EXECUTION_ERROR',
-        /The result is larger than 67108864 bytes \(limits\.max_result_bytes\)/
+        /the result exceeds the limit of 67108864 bytes \(limits\.max_result_bytes\)/
       ],
       [
         "SELECT v, repeat(v, 400) FROM l.t", 'SQL_EXECUTION_ERROR',
-        /The result is larger than 67108864 bytes \(limits\.max_result_bytes\)/
+        /the result exceeds the limit of 67108864 bytes \(limits\.max_result_bytes\)/
       ],
     ];
     for (const [sql, code, message, params] of limits) {
       await root.fail(params ? sql : `SET statement_timeout = '1min'; ${sql}`, code, message, params);
       await alive(sql.slice(0, 200));
     }
-    assert.equal(await root.value('SELECT COUNT(*) FROM l.s'), '0', 'nothing of it is there');
+    assert.equal(await root.value('SELECT COUNT(*) FROM l.s'), '0', 'the failed statements inserted no rows');
     await root.message("INSERT INTO l.s SELECT 1, repeat('x', 16000000)");
     await root.fail('UPDATE l.s SET v = v || v WHERE id = 1', 'SQL_EXECUTION_ERROR', /row is too large/);
     assert.equal(await root.value('SELECT length(v) FROM l.s'), 16_000_000);
@@ -336,7 +336,7 @@ describe('size limits', { concurrency: false }, () => {
     let refused = 0;
     const strangers = Array.from({ length: 300 }, () =>
       connect(few.port, '127.0.0.1').on('error', () => undefined).on('close', () => refused++));
-    await eventually(() => assert.ok(refused > 100, `${refused} of 300 were refused`));
+    await eventually(() => assert.ok(refused > 100, `${refused} of 300 connections were rejected`));
     for (let i = 0; i < 12; i++) { // These inserts force the store to open new files.
       assert.equal(await insert('INSERT INTO l.t SELECT i, repeat(md5(i::TEXT), 30) FROM ' +
         `generate_series(${i * 1000}, ${i * 1000 + 999}) g(i)`), 200);
@@ -367,7 +367,7 @@ describe('size limits', { concurrency: false }, () => {
     await scarce.stop();
   });
   test('the memory of a query is bounded for every kind of allocation',
-    { timeout: 120_000, skip: underTsan && 'gigabytes are written for it' }, async () => {
+    { timeout: 120_000, skip: underTsan && 'writes gigabytes of memory' }, async () => {
       const peak = () =>
         Number(/VmHWM:\s+(\d+) kB/.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) / 1024;
       const before = peak();
@@ -396,12 +396,13 @@ describe('size limits', { concurrency: false }, () => {
       for (const sql of hungry) {
         const begin = Date.now();
         await root.fail(sql, 'SQL_EXECUTION_ERROR',
-          /needs more memory than|memory budget|requested length too large|statement timeout|max_result_bytes/);
+          new RegExp('needs more memory than|per-user memory limit|memory budget|requested length too large|' +
+            'statement timeout|max_result_bytes'));
         assert.ok(Date.now() - begin < 8000, `${Date.now() - begin} ms, though the limit is 3000: ${sql}`);
         await alive(sql);
       }
-      assert.ok(peak() - before < 700, `from ${before} to ${peak()} MiB; each query may take 64`);
+      assert.ok(peak() - before < 700, `peak memory rose from ${before} to ${peak()} MiB; the limit per query is 64`);
       assert.equal(await root.value('SELECT SUM(i) FROM generate_series(1, 3000000) g(i)'), '4500001500000',
-        'a long series takes none');
+        'a long series is not materialized');
     });
 });

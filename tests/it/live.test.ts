@@ -96,7 +96,7 @@ describe('messages', { concurrency: false }, () => {
     ]);
     const { last_seq_id: before, ...said } = ack.batch_control;
     assert.deepEqual([before, said], [null, { batch_num: 0, has_more: false, status: 'ready' }],
-      'as in the batch, but for what can be resumed from');
+      'the ack has the same batch_control as the batch, but no resume cursor');
     assert.equal(typeof ack.total_rows, 'number');
     assert.equal(batch.type, 'initial_data_batch');
     const s1 = batch.rows[0]._seq as string;
@@ -104,9 +104,9 @@ describe('messages', { concurrency: false }, () => {
     assert.deepEqual(batch.rows, [{ id: '1', body: 'hi', n: 5, _seq: s1, _deleted: false }]);
     const { last_seq_id: upTo, ...control } = batch.batch_control;
     assert.deepEqual(control, { batch_num: 0, has_more: false, status: 'ready' });
-    assert.ok(BigInt(upTo!) >= BigInt(s1), 'a cursor that covers the rows');
+    assert.ok(BigInt(upTo!) >= BigInt(s1), 'the cursor covers the rows');
     const rawBatch = socket.raw.find((r) => r.text.includes('initial_data_batch') && r.text.includes('"a"'))!;
-    assert.match(rawBatch.text, /"last_seq_id":"\d+"/, 'text: a JSON number of that size would be rounded');
+    assert.match(rawBatch.text, /"last_seq_id":"\d+"/, 'a string, because a JSON number would be rounded');
 
     await alice.ok("INSERT INTO l.m VALUES (2, 'x', NULL)");
     await alice.ok("UPDATE l.m SET body = 'y' WHERE id = 2");
@@ -132,7 +132,7 @@ describe('messages', { concurrency: false }, () => {
     assert.equal('rows' in del, false);
     assert.deepEqual(del.old_values, [{ id: '2', body: null, n: null, _seq: seq(del), _deleted: true }]);
     const seqs = [ins, upd, nul, del].map((m) => BigInt(seq(m)));
-    assert.ok(seqs.every((s, i) => i === 0 || s > seqs[i - 1]), 'sequence rises');
+    assert.ok(seqs.every((s, i) => i === 0 || s > seqs[i - 1]), '_seq increases');
     socket.unsubscribe('a');
   });
 
@@ -153,7 +153,7 @@ describe('messages', { concurrency: false }, () => {
       }
       if (m.change_type !== 'insert') {
         assert.equal(m.old_values![0].id, '3');
-        assert.match(m.old_values![0]._prev_seq as string, /^\d+$/, 'finds the row without the key');
+        assert.match(m.old_values![0]._prev_seq as string, /^\d+$/, 'identifies the row without the key');
       }
     }
     socket.unsubscribe('p');
@@ -164,7 +164,7 @@ describe('messages', { concurrency: false }, () => {
     socket.subscribe('half', 'SELECT a FROM l.pair', {});
     socket.subscribe('both', 'SELECT b, a FROM l.pair', {});
     const flags = async (id: string) => ((await socket.take(1, id))[0] as Ack).schema.map((c) => c.flags?.join());
-    assert.deepEqual(await flags('half'), ['nn', 'nn,uq'], 'rows are told apart by _seq');
+    assert.deepEqual(await flags('half'), ['nn', 'nn,uq'], 'rows are identified by _seq');
     assert.deepEqual(await flags('both'), ['pk,nn', 'pk,nn', 'nn,uq']);
   });
 
@@ -320,7 +320,7 @@ describe('messages', { concurrency: false }, () => {
     await copy.connect();
     await eventually(() => assert.deepEqual([...copy.rows.values()].map((r) => r.body).sort(), ['again', 'new']));
     assert.equal(copy.resyncs, 0);
-    assert.ok(!JSON.stringify(copy.history).includes('short-lived'), 'what the client never knew of is not told');
+    assert.ok(!JSON.stringify(copy.history).includes('short-lived'), 'a row that the client never had is not sent');
     copy.disconnect();
   });
 
@@ -401,7 +401,7 @@ describe('messages', { concurrency: false }, () => {
       }
       copy.disconnect();
       await copy.connect();
-      assert.equal(copy.resyncs, 1, 'it has no history');
+      assert.equal(copy.resyncs, 1, 'a materialized result has no history to resume from');
       await same();
       assert.deepEqual(copy.anomalies, []);
       copy.disconnect();
@@ -448,7 +448,7 @@ describe('messages', { concurrency: false }, () => {
     const blank = await socket.find((m) => m.type === 'error', from);
     assert.equal(blank.code, 'INVALID_SUBSCRIPTION_ID');
     assert.equal(blank.subscription_id, 'invalid_subscription');
-    assert.equal(socket.closed, undefined, 'the connection stays');
+    assert.equal(socket.closed, undefined, 'the connection stays open');
   });
 
   test('subscribing requires access to a SHARED table, and an administrator role for a system table', async () => {
@@ -481,7 +481,7 @@ describe('messages', { concurrency: false }, () => {
         return m.type === 'error' ? m.code : m.type;
       };
       for (const id of ['1', '2', '3', '2', '3']) {
-        assert.equal(await ask(a, id), 'subscription_ack', 'replacing is free');
+        assert.equal(await ask(a, id), 'subscription_ack', 'a replacement does not count against the limit');
       }
       assert.equal(await ask(a, '4'), 'SUBSCRIPTION_LIMIT_EXCEEDED');
       assert.equal(await ask(b, '1'), 'subscription_ack');
@@ -582,7 +582,7 @@ describe('messages', { concurrency: false }, () => {
     const ended = await s.find((m) => m.type === 'error' && m.subscription_id === 'b');
     assert.equal(ended.code, 'SCHEMA_CHANGED');
     const acks = (id: string) => s.messages.filter((m) => m.type === 'subscription_ack' && m.subscription_id === id);
-    assert.equal(acks('b').length, 1, 'no word of changes to other columns');
+    assert.equal(acks('b').length, 1, 'changes to other columns cause no new ack');
     await alice.ok("INSERT INTO l.alt (id, a) VALUES (2, 'a')");
     await s.find((m) => m.type === 'change' && m.subscription_id === 'all' && (m as Change).rows![0].id === 2);
     await root.message('DROP TABLE l.alt');
@@ -619,7 +619,7 @@ describe('messages', { concurrency: false }, () => {
     s.subscribe('x', 'SELECT * FROM l.m', {});
     await s.take(2, 'x');
     await root.message("DROP USER 'eve'");
-    await eventually(() => assert.ok(s.closed || s.messages.some((m) => m.type === 'error'), 'told or closed'));
+    await eventually(() => assert.ok(s.closed || s.messages.some((m) => m.type === 'error'), 'error or close'));
     await s.close();
   });
 });

@@ -32,11 +32,11 @@ describe('subscribed rows match a SELECT after ALTER TABLE', { concurrency: fals
   const changes: { name: string; sql: string[] }[] = [
     { name: 'a new column', sql: ['ADD COLUMN c INT'] },
     { name: 'a new column with a default', sql: ['ADD COLUMN c INT DEFAULT 7'] },
-    { name: 'a column that is gone', sql: ['DROP COLUMN b'] },
-    { name: 'a column that comes back empty', sql: ['DROP COLUMN b', 'ADD COLUMN b TEXT'] },
-    { name: 'another name', sql: ['RENAME COLUMN b TO z'] },
-    { name: 'another type', sql: ['MODIFY COLUMN a BIGINT'] },
-    { name: 'nothing that can be seen', sql: ['ALTER COLUMN b SET DEFAULT 4', 'ADD CONSTRAINT few CHECK (a < 100)'] },
+    { name: 'a dropped column', sql: ['DROP COLUMN b'] },
+    { name: 'a column that is dropped and added again', sql: ['DROP COLUMN b', 'ADD COLUMN b TEXT'] },
+    { name: 'a renamed column', sql: ['RENAME COLUMN b TO z'] },
+    { name: 'a changed column type', sql: ['MODIFY COLUMN a BIGINT'] },
+    { name: 'a new default and CHECK', sql: ['ALTER COLUMN b SET DEFAULT 4', 'ADD CONSTRAINT few CHECK (a < 100)'] },
   ];
   for (const [type, key, away] of [['USER', 'PRIMARY KEY', false], ['SHARED', '', true]] as const) {
     for (const { name, sql } of changes) {
@@ -81,7 +81,7 @@ describe('subscribed rows match a SELECT after ALTER TABLE', { concurrency: fals
     copy.disconnect();
   });
 
-  for (const when of ['are there', 'come']) {
+  for (const when of ['already exist', 'are created']) {
     test(`100 subscriptions that ${when} all survive 30 concurrent schema changes`, async (t) => {
       await root.all(
         "DROP TABLE IF EXISTS o.t; CREATE TABLE o.t (id INT PRIMARY KEY, a INT, b TEXT) WITH (TYPE = 'SHARED')");
@@ -91,7 +91,7 @@ describe('subscribed rows match a SELECT after ALTER TABLE', { concurrency: fals
       const copies = Array.from({ length: 100 },
         (_, i) =>
           new Copy(alice, `s${i}`, `SELECT * FROM o.t WHERE a = ${i % 10}`, 'pk', i % 2 ? {} : { batch_size: 1 }));
-      if (when === 'are there') {
+      if (when === 'already exist') {
         await Promise.all(copies.map((copy, i) => copy.connect(sockets[i % 4])));
       }
       for (let i = 0; i < 30; i++) {
@@ -201,7 +201,7 @@ test('a materialized result is reevaluated at most once per live.reevaluate_min_
     }
     await equal(copy);
     const most = Math.ceil((performance.now() - start) / 400) + 1;
-    assert.ok(copy.changes <= most, `${copy.changes} times, not ${most}`);
+    assert.ok(copy.changes <= most, `${copy.changes} changes, expected at most ${most}`);
     copy.disconnect();
   } finally {
     await patient.stop();
@@ -362,7 +362,7 @@ describe('system.live', { concurrency: false }, () => {
     const later = await eventually(async () => {
       await alice.ok('UPDATE o.seen SET a = 1 WHERE id = 2');
       const now = await row('one');
-      assert.ok(Number(now.last_update) > Number(before.last_update), 'last_update moves');
+      assert.ok(Number(now.last_update) > Number(before.last_update), 'last_update advances');
       return now;
     });
     assert.equal(later.created_at, before.created_at);
@@ -452,7 +452,7 @@ describe('EXECUTE AS USER', { concurrency: false }, () => {
     await plain.close();
     assert.equal((await first(line, 'root', "EXECUTE AS USER 'root' (SELECT * FROM o.talk)")).code, 'UNAUTHORIZED');
     const unknown = await first(line, 'nobody', "EXECUTE AS USER 'nobody' (SELECT * FROM o.talk)");
-    assert.deepEqual([unknown.code, unknown.message], ['NOT_FOUND', "EXECUTE AS USER: user 'nobody' does not exist"]);
+    assert.deepEqual([unknown.code, unknown.message], ['NOT_FOUND', 'EXECUTE AS USER: user "nobody" does not exist']);
     // A SHARED table is read with the permissions of the target user.
     await root.message("CREATE TABLE o.inner (id INT PRIMARY KEY) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PRIVATE')");
     assert.equal((await first(line, 'inner', "EXECUTE AS USER 'ann' (SELECT * FROM o.inner)")).code, 'UNAUTHORIZED');
@@ -511,7 +511,7 @@ describe('limits', { concurrency: false }, () => {
       assert.equal(await ask(a, '4'), 'SUBSCRIPTION_LIMIT_EXCEEDED');
       assert.equal(await ask(b, '4'), 'subscription_ack');
       assert.equal(await ask(b, '5'), 'SUBSCRIPTION_LIMIT_EXCEEDED');
-      assert.equal(await owner.value('SELECT count(*) FROM system.live'), '4', 'the refusals ended nothing');
+      assert.equal(await owner.value('SELECT count(*) FROM system.live'), '4', 'existing subscriptions remain');
       a.drop();
       b.drop();
       await nobody();

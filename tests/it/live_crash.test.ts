@@ -102,7 +102,7 @@ class Writer {
     }
     for (const id of this.deleted) {
       if (found.has(id)) {
-        faults.push(`${this.table} row ${id} is back`);
+        faults.push(`${this.table} row ${id} reappeared after its deletion`);
       }
     }
     return faults;
@@ -127,10 +127,10 @@ class Subscriber extends Copy {
       say(`after _seq ${this.last}`);
     }
     if (v !== gone && this.payloads.has(row.payload as string)) {
-      say('told before');
+      say('duplicate version');
     }
     if (this.unbroken && v !== gone && v !== known + 1) {
-      say(`the version before was ${known}`);
+      say(`the previous version was ${known}`);
     }
     this.last = seq;
     this.told++;
@@ -155,7 +155,7 @@ class Subscriber extends Copy {
     for (const [id, v] of this.versions) {
       const there = found.get(id) ?? gone;
       if (there < v) {
-        faults.push(`${this.id} was told of version ${v} of row ${id}; the database has ${there}`);
+        faults.push(`${this.id} received version ${v} of row ${id}; the database has ${there}`);
       }
       if (there === gone) {
         this.versions.delete(id);
@@ -205,7 +205,7 @@ test(`50 subscribers and 8 writers lose no change in ${rounds} crashes`, { timeo
       wanted.set(
         key, wanted.get(key) ?? canonical(await s.client.objects(s.sql.replace('payload FROM', 'payload, _seq FROM'))));
       await eventually(() => assert.deepEqual(s.snapshot(), wanted.get(key), `${s.id} of ${s.client.user}: ${s.sql}`));
-      assert.equal(s.resyncs, 0, `${s.id} was sent everything again`);
+      assert.equal(s.resyncs, 0, `${s.id} had to reload all rows`);
     }
     for (const w of wholes) {
       const rows = canonical(await w.client.objects(w.sql));
@@ -245,6 +245,6 @@ test(`50 subscribers and 8 writers lose no change in ${rounds} crashes`, { timeo
   }
   const told = all.reduce((n, s) => n + s.told, 0);
   [...all, ...wholes].forEach((s) => s.disconnect());
-  console.log(`${acked()} statements acknowledged, ${told} changes told in ${rounds} rounds`);
-  assert.ok(acked() > rounds * 10 && told > acked(), 'too little happened');
+  console.log(`${acked()} statements acknowledged, ${told} changes received in ${rounds} rounds`);
+  assert.ok(acked() > rounds * 10 && told > acked(), 'too few writes or changes for a meaningful test');
 });

@@ -122,7 +122,7 @@ class Line {
       if (--this.cutAfter < 0) {
         this.socket.drop();
       } else if (m.type === 'error' && !this.copies.some((c) => c.id === m.subscription_id)) {
-        this.world.faults.push(`${JSON.stringify(m)} for a subscription that is gone`);
+        this.world.faults.push(`${JSON.stringify(m)} for a subscription that no longer exists`);
       }
     };
   }
@@ -149,7 +149,7 @@ class Line {
   async sync(): Promise<void> {
     const id = ++this.syncs;
     await new Promise<void>((done, fail) => {
-      const timer = setTimeout(() => fail(new Error(`no answer to a sync of ${this.client.user}`)), 20_000);
+      const timer = setTimeout(() => fail(new Error(`no response to the sync request of ${this.client.user}`)), 20_000);
       this.socket.handlers.set('', (m) => {
         if (m.type === 'synced' && m.id === id) {
           clearTimeout(timer);
@@ -368,9 +368,9 @@ class World {
         ...copy.anomalies.slice(0, 3),
         `${missing.length} rows missing:`,
         ...missing.slice(0, 5),
-        `${extra.length} rows too many or different:`,
+        `${extra.length} rows extra or different:`,
         ...extra.slice(0, 5),
-        'since its rows were last right:',
+        'events since the rows were last correct:',
         story(copy, [...missing.slice(0, 5), ...extra.slice(0, 5)]),
       ].join('\n'),
     );
@@ -410,5 +410,5 @@ test(`subscribed rows match SELECT results over ${steps} random steps`, { timeou
     console.log(`${JSON.stringify(total)} in ${((performance.now() - start) / 1000).toFixed(1)} s, ` +
       `${((used.user + used.system) / 1000 / total.steps).toFixed(2)} ms of client time a step; ` +
       `${JSON.stringify(stats)}`);
-    assert.ok(total.comparisons > 0 && total.resumes > 0 && total.messages > total.steps, 'too little happened');
+    assert.ok(total.comparisons > 0 && total.resumes > 0 && total.messages > total.steps, 'too few events');
   });

@@ -76,7 +76,7 @@ class Points {
   }
   async resume(watcher?: Points): Promise<void> {
     for (const p of this.all) {
-      watcher?.watch(p.copy, [...p.told, `broken off, resumed from ${p.copy.cursor}`]);
+      watcher?.watch(p.copy, [...p.told, `disconnected, resumed from ${p.copy.cursor}`]);
       await p.copy.connect(this.socket);
     }
   }
@@ -123,8 +123,8 @@ async function check(client: Client, c: Case, points: Point[]): Promise<string[]
       throw new Error('not yet');
     }
   }, 1000).catch(() => undefined);
-  return wrong().map((p) => [`of ${points.length} clients one has ${p.copy.snapshot().join(' ')}`,
-    `not ${wanted(p.copy).join(' ')}`, ...p.copy.anomalies, 'it was told', ...p.told]
+  return wrong().map((p) => [`one of ${points.length} clients has ${p.copy.snapshot().join(' ')}`,
+    `not ${wanted(p.copy).join(' ')}`, ...p.copy.anomalies, 'received:', ...p.told]
       .join('\n'));
 }
 
@@ -146,13 +146,13 @@ const cases: Case[] = [
   },
   { name: 'composite key', key: '(id, k)', type: 'SHARED', query: 'SELECT id, k, v FROM r.t WHERE a = 1', mode: 'pk' },
   {
-    name: 'part of the key',
+    name: 'partial key',
     key: '(id, k)',
     query: 'SELECT id, v FROM r.t WHERE a = 1',
     mode: '_seq',
     options: { batch_size: 2 }
   },
-  { name: 'none of the key', key: '(id)', type: 'SHARED', query: 'SELECT v FROM r.t WHERE a = 1', mode: '_seq' },
+  { name: 'key not selected', key: '(id)', type: 'SHARED', query: 'SELECT v FROM r.t WHERE a = 1', mode: '_seq' },
   { name: 'no key', key: '', query: 'SELECT * FROM r.t WHERE a = 1', mode: '_seq', options: { batch_size: 2 } },
   {
     name: 'rounded cursors',
@@ -162,30 +162,30 @@ const cases: Case[] = [
     options: { batch_size: 2 },
     rounds: true
   },
-  { name: 'rounded cursors, no key', key: '', query: 'SELECT * FROM r.t WHERE a = 1', mode: '_seq', rounds: true },
+  { name: 'rounded, no key', key: '', query: 'SELECT * FROM r.t WHERE a = 1', mode: '_seq', rounds: true },
   {
-    name: 'the newest rows',
+    name: 'last_rows',
     key: '(id)',
     query: 'SELECT * FROM r.t WHERE a = 1',
     mode: 'pk',
     options: { last_rows: 2 }
   },
   { name: 'changes only', key: '(id)', query: 'SELECT * FROM r.t WHERE a = 1', mode: 'pk', options: null },
-  { name: 'top', key: '(id)', query: 'SELECT id, v FROM r.t WHERE a = 1 ORDER BY v DESC, id LIMIT 2', mode: 'auto' },
+  { name: 'LIMIT', key: '(id)', query: 'SELECT id, v FROM r.t WHERE a = 1 ORDER BY v DESC, id LIMIT 2', mode: 'auto' },
   { name: 'groups', key: '(id)', query: 'SELECT a, count(*) AS n, sum(v) AS total FROM r.t GROUP BY a', mode: 'auto' },
-  { name: 'one number', key: '', query: 'SELECT count(*) AS n FROM r.t WHERE a = 1', mode: 'auto' },
+  { name: 'single aggregate', key: '', query: 'SELECT count(*) AS n FROM r.t WHERE a = 1', mode: 'auto' },
   {
-    name: 'equal rows',
+    name: 'duplicate rows',
     key: '(id)',
     query: 'SELECT x.a, y.v FROM r.t x JOIN r.t y ON y.a = x.a AND y.id < 4',
     mode: 'auto'
   },
 ];
 for (const c of cases) {
-  test(c.name, async () => {
+  test(`a subscription resumes after any message: ${c.name}`, async () => {
     const faults = await resumeFromEveryMessage(server.root(), c);
     assert.equal(faults.length, 0,
-      `${faults.length} clients are wrong; the one that was told the ` +
-        `least:\n${faults.sort((a, b) => a.length - b.length)[0]}`);
+      `${faults.length} clients have incorrect rows; the shortest report ` +
+        `follows:\n${faults.sort((a, b) => a.length - b.length)[0]}`);
   });
 }

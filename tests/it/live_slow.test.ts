@@ -131,7 +131,7 @@ test(`a 1 KB/s reader does not delay others during ${changes} changes`, { timeou
     const read = copy.changes;
     throttle.bytesPerSecond = Infinity;
     if (slow) {
-      assert.ok(read < changes / 10, `it had read ${read} changes already`);
+      assert.ok(read < changes / 10, `the slow reader already received ${read} changes`);
       const fresh = canonical(await root.objects('SELECT * FROM s.t'));
       await eventually(() => assert.deepEqual(copy.snapshot(), fresh), 60_000);
       assert.equal(copy.socket!.closed, undefined);
@@ -140,7 +140,7 @@ test(`a 1 KB/s reader does not delay others during ${changes} changes`, { timeou
     copy.disconnect();
     throttle.stop();
     console.log(`${slow ? 'with' : 'without'} a slow reader: ${JSON.stringify(latency)} ms, memory ` +
-      `+${(grown / MiB).toFixed(0)} MiB${slow ? `; it had read ${read} of them` : ''}`);
+      `+${(grown / MiB).toFixed(0)} MiB${slow ? `; the reader received ${read} changes` : ''}`);
     return { latency, grown };
   };
   await run(false); // warm-up run
@@ -148,7 +148,7 @@ test(`a 1 KB/s reader does not delay others during ${changes} changes`, { timeou
   const loaded = await run(true);
   assertTiming(loaded.latency.p99 < 10 * alone.latency.p99 + 250, 'others wait for the slow reader');
   // Buffering the unread changes, at 2 KB each, would add tens of MiB.
-  assert.ok(loaded.grown < alone.grown + 16 * MiB, 'what the slow reader has not read is kept in memory');
+  assert.ok(loaded.grown < alone.grown + 16 * MiB, 'unread changes are buffered without a limit');
 });
 
 test('a connection with 1,000 busy subscriptions does not delay others', { timeout: 300_000 }, async () => {
@@ -176,7 +176,7 @@ test('a connection with 1,000 busy subscriptions does not delay others', { timeo
     }
     clearInterval(alive);
     socket.drop();
-    console.log(`beside ${flooded} flooded subscriptions: ${JSON.stringify(latency)} ms; they got ` +
+    console.log(`with ${flooded} flooded subscriptions: ${JSON.stringify(latency)} ms; they received ` +
       `${(bytes / MiB).toFixed(0)} MiB`);
     return { latency };
   };
@@ -211,10 +211,10 @@ longTest('stalled readers are disconnected, and their memory is released', { tim
   };
   const cycles = [await cycle(), await cycle(), await cycle(), await cycle()];
   const shown = cycles.map((c) => [c.start, c.peak].map((n) => (n / MiB).toFixed(0)).join(' to '));
-  console.log(`${deaf} deaf readers, 8 MiB for each: the server's memory rose from ${shown.join(', then ')} MiB`);
+  console.log(`${deaf} stalled readers, 8 MiB each: server memory rose from ${shown.join(', then ')} MiB`);
   if (underTsan) {
     return; // The remaining assertions measure memory.
   }
-  assert.ok(cycles[0].peak - cycles[0].start < deaf * 3 * MiB, 'a deaf reader has its output of 1 MiB and little more');
-  assert.ok(cycles[3].peak - cycles[0].peak < 16 * MiB, 'the next ones use what these had');
+  assert.ok(cycles[0].peak - cycles[0].start < deaf * 3 * MiB, 'a stalled reader uses far more than 1 MiB');
+  assert.ok(cycles[3].peak - cycles[0].peak < 16 * MiB, 'later readers do not reuse the released memory');
 });

@@ -61,7 +61,7 @@ test('sync is rejected without authentication, without an id, or if too many are
     busy.send({ type: 'sync', id });
   }
   await busy.find((m) => m.code === 'RATE_LIMIT_EXCEEDED');
-  assert.ok(!busy.messages.some((m) => m.type === 'synced'), 'its query is still running');
+  assert.ok(!busy.messages.some((m) => m.type === 'synced'), 'the slow query is still running');
   busy.unsubscribe('slow'); // This completes the pending sync requests.
   await busy.find(isSynced(1000));
   await busy.close();
@@ -128,7 +128,7 @@ test('sync holds under load, including for readers that fall behind', { timeout:
   const behind = await root.value(
     "SELECT metric_value FROM system.stats WHERE metric_name = 'live_catch_ups'");
   console.log(`${rounds.join(' and ')} syncs; subscriptions fell behind ${behind} times`);
-  assert.ok(Number(behind) > 0, 'too little happened');
+  assert.ok(Number(behind) > 0, 'no subscription fell behind');
 });
 
 test('a subscription can resume from the highest _seq of a SELECT result', { timeout: 60_000 }, async () => {

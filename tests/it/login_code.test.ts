@@ -67,7 +67,7 @@ describe('kalam ui', () => {
     { env: cleanEnv(server.dir, env), encoding: 'utf8', timeout: 15_000 });
 
   test('prints a URL with a valid login code', async () => {
-    const { status, stdout } = run(['-p', `${server.port}`], { KALAMDB_TOKEN: 'of somebody else' });
+    const { status, stdout } = run(['-p', `${server.port}`], { KALAMDB_TOKEN: 'of another user' });
     const [, address, text] = /^(http:\/\/localhost:\d+\/ui\/)#code=([0-9a-f]{32})\n$/.exec(stdout)!;
     assert.equal(status, 0);
     assert.equal((await fetch(address!)).status, 200);
@@ -76,7 +76,7 @@ describe('kalam ui', () => {
 
   test('rejects a remote server and incompatible options', () => {
     assert.match(run(['-u', 'https://db.example.com']).stderr,
-      /another machine.*\n.*https:\/\/db\.example\.com:\d+\/ui/);
+      /remote server.*\n.*https:\/\/db\.example\.com:\d+\/ui/);
     assert.equal(run(['--user', 'alice']).status, 2);
     assert.equal(run(['-c', 'SELECT 1']).status, 2);
   });

@@ -89,7 +89,7 @@ test('invalid messages, foreign origins, query parameters and non-agent tokens a
     assert.equal((await fetch(`${server.url}/mcp`, { method, headers: { authorization } })).status, 405);
   }
   const reply = await alice.post('/mcp?read_only=true', message('ping'), { authorization });
-  assert.match(`${reply.status} ${await reply.text()}`, /^400 .*no parameters in its address/);
+  assert.match(`${reply.status} ${await reply.text()}`, /^400 .*does not accept query parameters/);
   const preflight = await fetch(`${server.url}/mcp`, { method: 'OPTIONS', headers: { origin: 'https://app.example' } });
   assert.match(preflight.headers.get('access-control-allow-headers')!, /MCP-Protocol-Version, ?Mcp-Method, ?Mcp-Name/);
   assert.equal((await alice.post('/mcp', message('ping'))).status, 401);
@@ -102,8 +102,8 @@ test("a token's scopes determine its tools", async () => {
   assert.deepEqual(await toolsOf(reader), ['schema', 'query', 'search', 'watch']);
   const refused = await reader.call('write', { statements: [{ sql: 'TRUNCATE app.notes' }], reason: 'x' });
   assert.equal(refused.http, 403);
-  assert.match(refused.text, /lacks the scope write/);
-  assert.match(await reader.fails('shell'), /no tool 'shell'/);
+  assert.match(refused.text, /lacks the scope "write"/);
+  assert.match(await reader.fails('shell'), /unknown tool "shell"/);
   assert.match(await reader.fails('query'), /sql is missing/);
   const calls = await alice.rows(
     "SELECT tool, error IS NOT NULL FROM system.calls WHERE token_name = 'reader' ORDER BY call_id");
@@ -149,7 +149,7 @@ test('the query tool rejects every statement that could write', async () => {
     "EXECUTE AS USER 'bob' (SELECT * FROM notes)"]) {
     await agent.fails('query', { sql });
   }
-  assert.match(await agent.fails('query', { sql: 'DELETE FROM notes WHERE TRUE' }), /use the tool write/);
+  assert.match(await agent.fails('query', { sql: 'DELETE FROM notes WHERE TRUE' }), /use the write tool/);
   assert.deepEqual(await agent.rows('SELECT id, body FROM notes ORDER BY id;'), [[1, 'two litres'], [2, null]]);
 });
 
@@ -167,13 +167,16 @@ test('a query is canceled when its client disconnects', async () => {
 test('tool errors include advice on how to correct the call', async () => {
   assert.match(await agent.fails('query', { sql: 'SELECT titel FROM notes' }), /"titel".*Perhaps.*notes\.title/);
   assert.match(await agent.fails('query', { sql: 'SELECT * FROM nots' }), /Perhaps you meant app\.notes/);
-  assert.match(await agent.fails('query', { sql: 'SELECT colour FROM notes' }), /The tool schema lists/);
-  assert.match(await agent.fails('query', { sql: 'SELECT * FROM public.notes' }), /app\.notes: write it so\.$/);
+  assert.match(await agent.fails('query', { sql: 'SELECT colour FROM notes' }), /Use the schema tool to list/);
+  assert.match(await agent.fails('query', { sql: 'SELECT * FROM public.notes' }),
+    /app\.notes\. Use the qualified name\.$/);
   const write = (...all: string[]) => agent.fails('write', { statements: all.map((sql) => ({ sql })), reason: 'x' });
   assert.match(await write('TRUNCATE notes', 'UPDATE notes SET colour = 1 WHERE TRUE'), /^Statement 2 failed: column/);
-  assert.match(await write('ALTER TABLE notes ADD COLUMN colour TEXT'), /Do without it/);
-  assert.match(await agent.fails('query', { sql: 'SELECT 1', user: 'bob' }), /argument "user". Give {sql, params\?}/);
-  assert.match(await agent.fails('write', { statements: ['TRUNCATE notes'], reason: 'x' }), /Statement 1.*Give {sql/);
+  assert.match(await write('ALTER TABLE notes ADD COLUMN colour TEXT'), /Continue without this operation/);
+  assert.match(await agent.fails('query', { sql: 'SELECT 1', user: 'bob' }),
+    /argument "user". Expected arguments: {sql, params\?}/);
+  assert.match(await agent.fails('write', { statements: ['TRUNCATE notes'], reason: 'x' }),
+    /Statement 1.*Expected arguments: {sql/);
   assert.match(await agent.fails('write', { statements: [{ sql: 'TRUNCATE notes' }] }), /reason is missing/);
   assert.match(await agent.fails('undo', { change_id: 393654338561511400 }), /must be a string/);
   assert.match(await agent.fails('watch', { sql: 'SELECT * FROM notes', seconds: 51 }), /at most 50/);
@@ -209,7 +212,7 @@ test('a response has at most 100 rows and 20 KB, and explains how to fetch the r
     assert.deepEqual(ids, Array.from({ length: count }, (_, i) => i + 1));
     assert.deepEqual(answers.filter((a) => a.isError || a.bytes > 20_000), []);
   }
-  assert.match(await agent.fails('query', { sql: `SELECT ${Array(201).fill(1)}` }), /name those you need/);
+  assert.match(await agent.fails('query', { sql: `SELECT ${Array(201).fill(1)}` }), /select only the columns you need/);
 });
 
 test('the write tool runs its statements in one transaction', async () => {
@@ -259,7 +262,7 @@ test('the search tool finds rows by text, by vector or by both, with and without
     CREATE VIEW app.titles AS SELECT title FROM app.notes`);
   assert.deepEqual((await agent.ok('search', { table: 'notes', text: 'litres' })).rows, milk.rows);
   assert.deepEqual((await agent.ok('search', { table: 'titles', text: 'milk' })).rows, [['Milk']]);
-  assert.match(await agent.fails('search', { table: 'facts', vector: [1, 2] }), /2 numbers.*have 3/);
+  assert.match(await agent.fails('search', { table: 'facts', vector: [1, 2] }), /2 dimensions.*have 3/);
   assert.match(await agent.fails('search', { table: 'notes', vector: [1, 2] }), /no embeddings/);
   assert.match(await agent.fails('search', { table: 'notes' }), /text, vector or both/);
 });
@@ -281,7 +284,7 @@ test('the define and topic tools accept only their own operations', async () => 
   const { partition_id: partition, offset } = received;
   await builder.ok('topic', { action: 'ack', topic: 'jobs', partition, offset });
   assert.deepEqual((await builder.ok('topic', { action: 'receive', topic: 'jobs' })).rows, []);
-  assert.match(await builder.fails('topic', { action: 'ack', topic: 'jobs' }), /ack takes offset/);
+  assert.match(await builder.fails('topic', { action: 'ack', topic: 'jobs' }), /"ack" expects offset/);
 });
 
 test("the topic tool adds a standing query for the token's user", async () => {

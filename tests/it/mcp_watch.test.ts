@@ -81,9 +81,10 @@ test('watch rejects rows and parameters that are large enough to block the event
   const wide = (n: number) =>
     ({ sql: `SELECT id, ${Array.from({ length: n }, (_, i) => `title AS c${i}`)} FROM tasks`, since: '0' });
   assert.match(String(rowsOf(await agent.ok('watch', wide(50)))[0][51]), /^x+…\[\d+ more characters]$/);
-  assert.match(await agent.fails('watch', wide(150)), /too long to be watched/);
+  assert.match(await agent.fails('watch', wide(150)), /too large to watch/);
   const params = [`{${'1,'.repeat(20_000)}1}`];
-  assert.match(await agent.fails('watch', { sql: 'SELECT nothing WHERE 1 = ANY($1)', params }), /at most 32768 bytes/);
+  assert.match(await agent.fails('watch', { sql: 'SELECT nothing WHERE 1 = ANY($1)', params }),
+    /exceed the limit of 32768 bytes/);
 });
 
 test('a materialized result is sent again in full only if it has changed', async () => {
@@ -159,7 +160,7 @@ test('a watch ends on timeout, disconnect or token revocation, and a user can ha
   const left = Array.from({ length: 15 }, () => agent.call('watch', args, hangUp.signal).catch(() => 'gone'));
   const revoked = agent.call('watch', args);
   await waiting(user, 16);
-  assert.match(await agent.fails('watch', args), /waiting in 16 requests/);
+  assert.match(await agent.fails('watch', args), /limit of 16 waiting requests/);
   const began = Date.now();
   assert.deepEqual((await (await newUser())[1].ok('watch', { ...args, seconds: 1 })).rows, []);
   assert.ok(Date.now() - began >= 1000);

@@ -38,7 +38,7 @@ test("unread responses are buffered up to the user's memory limit", { timeout: 6
   assert.equal(refused.headers.get('retry-after'), '1');
   assert.match(refused.error!.message, /limits\.user_memory_bytes/);
   await ana.ok('SELECT 1');
-  assert.equal((await bob.rows(LARGE)).length, 40, 'others have theirs');
+  assert.equal((await bob.rows(LARGE)).length, 40, 'other users are not affected');
   asked.forEach((a) => a.socket.destroy());
   while ((await ana.sql(LARGE)).http !== 200) {
     /* Retries until the server has noticed the closed sockets. */
@@ -122,7 +122,7 @@ test('the write timeout closes a stalled client, but not a slow one', { timeout:
     const idle = await askWithoutReading(strict.root(), LARGE);
     await eventually(async () => assert.equal(await held(), 0), 50_000);
     clearInterval(reading);
-    assert.ok(!closed && read > 19e6, `the slow one has ${read} bytes`);
+    assert.ok(!closed && read > 19e6, `the slow client read ${read} bytes`);
     idle.socket.destroy();
     slow.socket.destroy();
   } finally {

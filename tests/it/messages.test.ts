@@ -139,7 +139,7 @@ test('the documented WebSocket examples match the messages of the server', async
         assertDescribed(example, 'ClientMessage');
         socket.send({ ...example, ...(example.token?.endsWith('…') && { token: root.token }) });
       } else {
-        await eventually(() => assert.ok(socket.messages.length > heard, `an answer like ${text}`));
+        await eventually(() => assert.ok(socket.messages.length > heard, `a message like ${text}`));
         assertAlike(example, socket.messages[heard++], example.type);
       }
     }
@@ -147,7 +147,7 @@ test('the documented WebSocket examples match the messages of the server', async
     assert.equal(socket.messages.length, heard, JSON.stringify(socket.messages.slice(heard)));
   }
   const missing = [...all.fromClient, ...all.fromServer].filter((type) => !shown.some((m) => isDescribed(m, type)));
-  assert.deepEqual(missing, ['Moving'], 'no example, but of what a server says when it stops');
+  assert.deepEqual(missing, ['Moving'], 'only the shutdown message may lack an example');
   const fields = all.types.flatMap((t) => (t.kind === 'struct' ? t.fields : []));
   const events = fields.filter((f) => f.name === 'change_type');
   const told = shown.map((m) => JSON.stringify((m as { change_type?: string }).change_type));

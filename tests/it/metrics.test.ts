@@ -104,7 +104,7 @@ describe('metric values', { concurrency: false }, () => {
     const names = ['http_responses_total{class="2xx"}', 'http_request_duration_seconds_count'];
     const poll = { topic_id: 'm.quiet', group_id: 'g', timeout_seconds: 1 };
     const rose = await moved(names, () => root.post('/v1/api/topics/consume', poll));
-    assert.deepEqual(Object.values(rose), [2, 1], 'the page before, and the poll');
+    assert.deepEqual(Object.values(rose), [2, 1], 'the first scrape and the poll');
   });
 
   test('a slow statement is recorded in the duration histogram', async () => {
@@ -115,7 +115,7 @@ describe('metric values', { concurrency: false }, () => {
     ];
     const [sum, quick, ...counts] = Object.values(await moved(names, busy)) as [number, number, ...number[]];
     assert.ok(sum >= 0.3 && sum < 30, `${sum} s`);
-    assert.ok(quick <= 1, 'only the page before can have been quick');
+    assert.ok(quick <= 1, 'only the first scrape can be fast');
     assert.deepEqual(counts, [2, 1, 1]);
   });
 
@@ -220,7 +220,7 @@ describe('metric values', { concurrency: false }, () => {
     );
     sockets.forEach((s) => s.destroy());
     const taken = answered.filter(Boolean).length;
-    assert.ok(taken > 0 && taken <= 50, `${taken} of 60 were taken`);
+    assert.ok(taken > 0 && taken <= 50, `${taken} of 60 were accepted`);
     let refused = 60 - taken;
     const after = await eventually(async () => {
       refused++; // Counts this scrape as rejected unless it succeeds.
@@ -246,7 +246,7 @@ describe('when the server is busy', () => {
       }
       await Promise.all(queries);
     }
-    assert.ok(m !== undefined, 'no page arrived while queries were queued');
+    assert.ok(m !== undefined, 'no scrape completed while queries were queued');
     assert.ok(m.get('http_requests_in_progress') > 1);
     const idle = await scrape(server.url);
     assert.equal(idle.get('query_queue_length'), 0);
@@ -283,7 +283,7 @@ describe('when the server is busy', () => {
         // The server no longer accepts requests.
       }
     });
-    await eventually(() => assert.ok(answered > 20, 'too few answers'));
+    await eventually(() => assert.ok(answered > 20, 'too few responses'));
     await other.stop(); // Fails unless the server exits cleanly.
     await Promise.all(askers);
   });

@@ -137,8 +137,8 @@ test('an authorization code works only for its client, and only once', async () 
   const { access_token } = await s.exchange();
   assert.equal((await ask(access_token)).status, 200);
   await server.restart();
-  assert.match((await s.exchange()).error_description!, /used before/);
-  assert.equal((await ask(access_token)).status, 401, 'the first may have been the thief');
+  assert.match((await s.exchange()).error_description!, /already used/);
+  assert.equal((await ask(access_token)).status, 401, 'the first use may have been an attacker');
   assert.equal((await s.exchange()).error, 'invalid_grant');
 
   await s.allow('alice');
@@ -151,7 +151,7 @@ test('an authorization code expires after a minute or when the password changes'
   await server.root().ok(`CREATE USER 'bob' WITH PASSWORD '${PASSWORD}' ROLE 'user' EMAIL 'bob@example.com'`);
   await s.allow('Bob@example.com');
   clock.set(2 / 60);
-  assert.match((await s.exchange()).error_description!, /older than a minute/);
+  assert.match((await s.exchange()).error_description!, /older than one minute/);
   await s.allow('bob');
   await server.root().ok("ALTER USER 'bob' SET PASSWORD 'Another-One-8!'");
   assert.match((await s.exchange()).error_description!, /account has changed/);
@@ -163,10 +163,10 @@ test('password attempts on the consent page are throttled like logins', async ()
   const [unknown, known] = [await guess('nobody', 'x'), await guess('alice', 'x')];
   for (const reply of [unknown, known]) {
     assert.equal(reply.status, 403);
-    assert.match(await reply.text(), /The name or the password is wrong/);
+    assert.match(await reply.text(), /Incorrect user name or password/);
   }
   for (let i = 0; (await guess('alice', `wrong ${i}`)).status !== 429; i++) {
-    assert.ok(i < 20, 'guessing goes on');
+    assert.ok(i < 20, 'attempts are not throttled');
   }
   const right = await guess('alice', PASSWORD);
   assert.deepEqual([right.status, right.headers.get('location')], [429, null]);

@@ -116,12 +116,12 @@ describe('tokens', () => {
       'no signature': `${encode({ alg: 'none' })}.${encode(claims)}.`,
       'none, with a signature': signJwt(key, claims, { alg: 'none' }),
       'the public key as a secret': byMac('HS256', rsa.kid, pem),
-      'the same, longer': byMac('HS512', rsa.kid, pem),
+      'the public key as an HS512 secret': byMac('HS512', rsa.kid, pem),
       'a published secret': byMac('HS512', 'shared', 'secret'),
       'another payload': `${head}.${encode(claims)}.${signature}`,
       'a signature of zeros': `${head}.${encode(claims)}.${Buffer.alloc(64).toString('base64url')}`,
-      'another key under its id': signJwt({ ...stranger, kid: key.kid }, claims),
-      'a key of its own': signJwt(stranger, claims, { jwk: publicJwk(stranger), kid: undefined }),
+      'another key with a known key id': signJwt({ ...stranger, kid: key.kid }, claims),
+      'an embedded key': signJwt(stranger, claims, { jwk: publicJwk(stranger), kid: undefined }),
       'the key of another provider': signJwt(two.keys[0], claims, { jku: `${new URL(two.issuer).origin}/keys` }),
       'a key of another type': signJwt(rsa, claims, { kid: key.kid }),
       'a short key': signJwt(weak, claims),
@@ -130,7 +130,7 @@ describe('tokens', () => {
       'crit': signJwt(key, claims, { crit: ['exp'] }),
       'a logout token': signJwt(key, claims, { typ: 'logout+jwt' }),
       'an event': one.token('mallory', { events: {} }),
-      'a claim twice': signJwt(key, JSON.stringify(claims).replace('{', '{"\\u0073ub":"ben",')),
+      'a duplicate claim': signJwt(key, JSON.stringify(claims).replace('{', '{"\\u0073ub":"ben",')),
       'four parts': `${one.token('mallory')}.${signature}`,
       'too long': one.token('mallory', { filler: 'x'.repeat(8192) }),
       'our own issuer': one.token('root', { iss: 'kalamdb', role: 'system', token_type: 'access' }),
@@ -215,10 +215,10 @@ describe('tokens', () => {
     assert.deepEqual(await short.waitClosed(), { code: 1008, reason: 'Token expired' });
     await as(one.token('gus')).ok('INSERT INTO app.notes VALUES (1)');
     await prolonged.find((m) => m.type === 'change');
-    prolonged.send({ type: 'authenticate', method: 'jwt', token: one.token('somebody else') });
+    prolonged.send({ type: 'authenticate', method: 'jwt', token: one.token('another user') });
     assert.equal((await prolonged.waitClosed()).code, 1008);
     const wrong = await follow(as(one.token('fay', { aud: 'other' })));
-    assert.match(JSON.stringify(await wrong.find((m) => m.type === 'auth_error')), /not meant for this server/);
+    assert.match(JSON.stringify(await wrong.find((m) => m.type === 'auth_error')), /not intended for this server/);
   });
 
   test("policies can use the token's claims and the user id", async () => {
@@ -257,7 +257,8 @@ describe('keys and providers', { concurrency: true }, () => {
       await whoIs(holder(server, provider.token('ada')));
       const began = Date.now();
       await Promise.all(Array.from({ length: 60 }, () =>
-        refused(holder(server, provider.token('ada', {}, makeKey('ES256'))), /no key of provider p/)));
+        refused(holder(server, provider.token('ada', {}, makeKey('ES256'))),
+          /not signed with any key of provider p/)));
       assert.ok(provider.keyFetches <= 5 + (Date.now() - began) / 10_000, `${provider.keyFetches} fetches`);
     });
   });
@@ -268,7 +269,7 @@ describe('keys and providers', { concurrency: true }, () => {
       const ada = holder(server, provider.token('ada'));
       await whoIs(ada);
       provider.intercept = (_, res) => Boolean(res.writeHead(500).end());
-      await eventually(() => assert.match(server.log(), /provider p: its keys cannot be fetched.*status 500/));
+      await eventually(() => assert.match(server.log(), /provider p: could not fetch keys.*status 500/));
       await whoIs(holder(server, provider.token('ben')));
       await whoIs(ada);
       provider.keys = [makeKey('ES256')];
@@ -280,14 +281,14 @@ describe('keys and providers', { concurrency: true }, () => {
   test('a misbehaving provider causes a 503 for its own users and does not affect others', async () => {
     const good = await FakeProvider.start();
     const trouble: Record<string, [Partial<FakeProvider>, RegExp]> = {
-      silent: [{ intercept: () => true }, /the time for it is over/],
-      huge: [{ intercept: (_, res) => Boolean(res.end(' '.repeat(1 << 20))) }, /larger than/],
-      html: [{ intercept: (_, res) => Boolean(res.end('<html>')) }, /no JSON object/],
+      silent: [{ intercept: () => true }, /the request timed out/],
+      huge: [{ intercept: (_, res) => Boolean(res.end(' '.repeat(1 << 20))) }, /response exceeds the limit/],
+      html: [{ intercept: (_, res) => Boolean(res.end('<html>')) }, /not a JSON object/],
       moved: [{ intercept: (req, res) => Boolean(res.writeHead(302, { location: good.issuer + req.url }).end()) },
         /redirects are not followed/],
       liar: [{ discovery: { issuer: good.issuer } }, /another issuer/],
-      plain: [{ discovery: { jwks_uri: 'http://localhost:80@example.org/keys' } }, /no https/],
-      file: [{ discovery: { jwks_uri: 'file:///etc/passwd' } }, /no https/],
+      plain: [{ discovery: { jwks_uri: 'http://localhost:80@example.org/keys' } }, /must be an https/],
+      file: [{ discovery: { jwks_uri: 'file:///etc/passwd' } }, /must be an https/],
       dead: [{ issuer: `http://127.0.0.1:${await freePort()}` }, /connect/],
     };
     const all = await Promise.all(Object.entries(trouble).map(async ([name, [how, logged]]) =>
@@ -317,7 +318,7 @@ describe('keys and providers', { concurrency: true }, () => {
       await server.root().ok('SELECT 1');
       await server.stop();
       assert.ok([1001, 1013].includes((await socket.waitClosed()).code));
-      assert.doesNotMatch(server.log(), /the time for it is over/);
+      assert.doesNotMatch(server.log(), /the request timed out/);
     });
   });
 
@@ -327,7 +328,7 @@ describe('keys and providers', { concurrency: true }, () => {
     const settings = provider.settings('google', { issuer, jwks_uri: `${provider.issuer}/keys` });
     await withServer({ ...settings, 'oauth.auto_provision': false }, async (server) => {
       const ada = holder(server, provider.token('1', { iss: 'accounts.google.com' }));
-      await refused(ada, /'google:1' does not exist/);
+      await refused(ada, /"google:1" does not exist/);
       await server.root().ok(`CREATE USER 'google:1' WITH OAUTH '{"issuer": "${issuer}"}'`);
       await whoIs(ada);
       server.configure({ 'oauth.providers.google.enabled': false });
@@ -341,16 +342,16 @@ describe('keys and providers', { concurrency: true }, () => {
     const config = Object.fromEntries([...page.matchAll(/^```toml\n\[(.+)\]\n([^`]+)/gm)].flatMap(([, table, lines]) =>
       [...lines.matchAll(/^(\w+) = ([^#\n]+)/gm)].map(([, key, value]) => [`${table}.${key}`, JSON.parse(value)])));
     const server = await Server.start({ config, env: { https_proxy: `http://127.0.0.1:${await freePort()}` } });
-    await eventually(() => assert.equal(server.log().match(/keys cannot be fetched.*127\.0\.0\.1/g)?.length, 8));
+    await eventually(() => assert.equal(server.log().match(/could not fetch keys.*127\.0\.0\.1/g)?.length, 8));
     await server.stop();
   });
 
   test('the server does not start with unsafe provider settings', async () => {
     const p = 'oauth.providers.p';
     const wrong: [Config, RegExp][] = [
-      [{ [`${p}.issuer`]: 'https://id.example' }, /p\.audience or client_id is needed/],
+      [{ [`${p}.issuer`]: 'https://id.example' }, /p\.audience or client_id is required/],
       [{ [`${p}.issuer`]: 'http://id.example', [`${p}.client_id`]: 'a' }, /p\.issuer must be an https/],
-      [{ 'oauth.providers.Pp.issuer': 'https://id.example' }, /small letters/],
+      [{ 'oauth.providers.Pp.issuer': 'https://id.example' }, /lowercase letters/],
       [{ [`${p}.isuer`]: 'https://id.example' }, /unknown key oauth\.providers\.p\.isuer/],
     ];
     await Promise.all(wrong.map(([config, why]) => assert.rejects(Server.start({ config }), why)));

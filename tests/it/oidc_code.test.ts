@@ -90,7 +90,7 @@ describe('login with a real provider at a follower', { skip: lacksProvider }, ()
     assert.deepEqual([status, out.trim().split(/\s+/)], [0, ['me', 'work:dave']], said);
     const nobody = await kalam('');
     assert.equal(nobody.status, 1);
-    assert.match(nobody.said, /has refused the login: nobody is there/);
+    assert.match(nobody.said, /rejected the login: nobody is there/);
   });
 });
 

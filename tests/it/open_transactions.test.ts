@@ -226,7 +226,7 @@ test('random transactions of several clients are serializable', async () => {
   await Promise.all([client(), client(), client(), client(), flush(root, 't.sums')]);
   stop = true;
   await plain;
-  assert.ok(committed > 0 && lost > 0, `${committed} committed, ${lost} lost`);
+  assert.ok(committed > 0 && lost > 0, `${committed} committed, ${lost} conflicts`);
   assert.deepEqual((await root.rows('SELECT id, v FROM t.sums ORDER BY id')).map((r) => r.map(Number)), [...model]);
 });
 

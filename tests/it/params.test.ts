@@ -150,11 +150,11 @@ for (const executors of ['auto', 'duckdb']) {
         [{ a: { b: [null, '1'] } }, '{"a":{"b":[null,"1"]}}', '{"a":{"b":[null,"1"]}}']]) {
         for (const sql of statements.slice(0, value === '1.10' ? 5 : 2)) {
           assert.equal(await kept(true, sql, [value]), isString, `${sql} with ${value}`);
-          assert.equal(await kept(undefined, sql, [value]), isText, `${sql} with ${value}, as ever`);
+          assert.equal(await kept(undefined, sql, [value]), isText, `${sql} with ${value}, by default`);
         }
       }
       const all = 'INSERT INTO pa.t (id, i, ts, x, j) VALUES ($1, $2, $3, $4, $5::JSON)';
-      assert.equal(await kept(true, all, ['72', '5', '2026-01-02', 'a', '1.10']), '1.10', 'a cast reads the text');
+      assert.equal(await kept(true, all, ['72', '5', '2026-01-02', 'a', '1.10']), '1.10', 'a cast parses it');
       const own = { json_strings: true, statements: [{ sql: 'UPDATE pa.t SET j = $1 WHERE id = 72', params: ['1'] }] };
       assert.ok((await root.post('/v1/api/sql', own)).ok);
       assert.equal(await root.value('SELECT j FROM pa.t WHERE id = 72'), '"1"');

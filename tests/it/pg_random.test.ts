@@ -164,8 +164,8 @@ test('random statements match PostgreSQL, with parameters and results in text an
     left -= await run.round(Math.min(left, perRound));
   }
   const shortest = run.differences.sort((a, b) => a.length - b.length).slice(0, 25);
-  assert.ok(run.same > total / 2, `${run.same} answers of ${total} are alike: too wild to tell anything`);
-  assert.ok(shortest.length === 0, `${run.differences.length} answers differ, among them:\n${shortest.join('\n')}`);
+  assert.ok(run.same > total / 2, `only ${run.same} of ${total} results were comparable and equal`);
+  assert.ok(shortest.length === 0, `${run.differences.length} results differ, among them:\n${shortest.join('\n')}`);
 });
 
 test('random transactions have the same states, tags and errors as in PostgreSQL', options, async () => {

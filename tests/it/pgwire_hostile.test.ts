@@ -102,7 +102,7 @@ test('a client that sends without reading is throttled and then disconnected', a
   wire.socket.pause();
   let taken = 0;
   while (await new Promise((done) => wire.socket.write(batch, (e) => done(!e)))) {
-    assert.ok((taken += batch.length) < 64 * MIB, 'the server takes whatever it is sent');
+    assert.ok((taken += batch.length) < 64 * MIB, 'the server reads input without a limit');
   }
   await eventually(async () => assert.equal(await connections(), 1));
 });

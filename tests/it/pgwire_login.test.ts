@@ -89,7 +89,7 @@ test('an unknown user is indistinguishable from a wrong password', async () => {
 test('after five wrong passwords, even the correct one is throttled, also over HTTP', async () => {
   await server.createUser('guessed');
   for (let i = 0; i < 5; i++) await assert.rejects(visit({ user: 'guessed', password: `guess ${i}` }), /28P01/);
-  await assert.rejects(visit({ user: 'guessed' }), /Too many wrong passwords/);
+  await assert.rejects(visit({ user: 'guessed' }), /too many wrong passwords/);
   await assert.rejects(server.login('guessed'), /429/);
 });
 
@@ -106,7 +106,8 @@ test('a remote client needs TLS to send a token, and can never use the root toke
   const { token } = await server.login('alice');
   const from = remoteAddress;
   assert.equal(await visit({ user: 'alice', from }), 'alice by SCRAM');
-  await assert.rejects(visit({ user: 'token', password: token, from }), /28000 a token is not sent/);
+  await assert.rejects(visit({ user: 'token', password: token, from }),
+    /28000 token authentication over a network requires TLS/);
   assert.equal(await visit({ user: 'token', password: token, from, tls: true }), 'alice by password');
   await assert.rejects(visit({ user: 'token', password: server.rootToken(), from, tls: true }), /28P01/);
 });
@@ -143,7 +144,7 @@ test('a new certificate is loaded without a restart, and an invalid one is ignor
   writeFileSync(key, 'half a key');
   await eventually(async () => {
     assert.equal(await subject(), 'first');
-    assert.match(server.log(), /the certificate in use stays/);
+    assert.match(server.log(), /keeping the previous certificate/);
   });
   certify('second');
   await eventually(async () => assert.equal(await subject(), 'second'));

@@ -38,7 +38,7 @@ const conversations: Record<string, Turn[]> = {
     copy('COPY t FROM STDIN (FORMAT binary)', head, tuple(int32(5), null), tuple(int32(6), Buffer.alloc(0))), rows,
     copy('COPY t FROM STDIN BINARY', head, tuple(int32(7))),
     copy('COPY t FROM STDIN BINARY', head, int16(2), int32(4)), rows],
-  'a COPY is all or nothing': [copy('COPY t FROM STDIN', '4\tx\nfive\tx\n'), copy('COPY t FROM STDIN', '4\tx\n5\n'),
+  'COPY is atomic': [copy('COPY t FROM STDIN', '4\tx\nfive\tx\n'), copy('COPY t FROM STDIN', '4\tx\n5\n'),
     copy('COPY t FROM STDIN', '4\tx\ty\n'), copy('COPY t FROM STDIN', Buffer.from('4\t\xff\n', 'latin1')),
     copy('COPY t FROM STDIN', Array.from({ length: 4500 }, (_, i) => `${i + 4}\tx\n`).join(''), '1\tagain\n'),
     [query('COPY t FROM STDIN'), copyData('4\tx\n'), copyFail('no')], copy('COPY t FROM STDIN; SELECT 1 / 0', '4\tx\n'),
@@ -67,7 +67,7 @@ const conversations: Record<string, Turn[]> = {
     "COPY (UPDATE t SET v = 'y' RETURNING v) TO STDOUT", 'COPY (SELECT nope) TO STDOUT', 'COPY (COMMIT) TO STDOUT',
     "COPY t TO STDOUT (QUOTE 'x')", "COPY t TO STDOUT (DELIMITER 'ab')",
     'COPY t (id) TO STDOUT (FORMAT csv, FORCE_QUOTE (v))', rows],
-  'cursors move as they are told': ['BEGIN', `DECLARE c SCROLL CURSOR FOR ${hundreds}`,
+  'FETCH and MOVE in every direction': ['BEGIN', `DECLARE c SCROLL CURSOR FOR ${hundreds}`,
     ...fetches('0', 'PRIOR', '', 'NEXT FROM', '2 IN', 'FORWARD 0', 'MOVE 0', 'BACKWARD 2', 'BACKWARD 5',
     'MOVE FORWARD 126', '4',
       '-3', 'RELATIVE -62', 'RELATIVE 0', 'ABSOLUTE 64', 'ABSOLUTE -2', 'FORWARD ALL', 'NEXT', 'MOVE 0', 'PRIOR', '1',
@@ -179,7 +179,7 @@ test("an exclusive advisory lock has only one holder among a user's connections"
     [false, false, true, false, true]);
   assert.ok(await tries(bob, 1));
   await admin.rows('SELECT pg_advisory_lock(1)');
-  assert.ok(!(await tries(other, 1)), 'administrators share theirs');
+  assert.ok(!(await tries(other, 1)), 'administrators share one lock space');
   await a.rows('SELECT pg_advisory_unlock(1)');
   assert.ok(!(await tries(b, 1)));
   await a.rows('DISCARD ALL');

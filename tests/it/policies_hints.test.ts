@@ -11,18 +11,18 @@ const mistakes: [sql: string, hint: RegExp][] = [
   ['CREATE TYPE pair AS (a INT, b INT)', /JSON column/],
   ["CREATE OR REPLACE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'", /subquery/],
   ['GRANT SELECT ON b.cards TO authenticated', /CREATE POLICY/],
-  ['ALTER PUBLICATION p ADD TABLE b.cards', /live query/],
+  ['ALTER PUBLICATION p ADD TABLE b.cards', /Live queries/],
   ['SET ROLE authenticated', /EXECUTE AS USER/],
   ["SET LOCAL request.jwt.claims = '{}'", /EXECUTE AS USER/],
   ['SELECT * FROM auth.users', /profiles/],
-  ['SELECT * FROM public.cards', /There is b\.cards/],
-  [policy('FOR SELECT, UPDATE USING (TRUE)'), /one for each/],
-  [policy('FOR INSERT USING (TRUE)'), /WITH CHECK for rows that are written/],
-  [policy('USING (is_member(id))'), /no functions of your own/],
-  [policy("USING (title <> auth.jwt() -> 'email')"), /->> gives text/],
-  [policy("USING (id IN (SELECT id FROM cards WHERE title = auth.jwt() -> 'email'))"), /->> gives text/],
-  ["EXECUTE AS USER 'ann@example.org' (SELECT 1)", /id, not the address/],
-  [asAnn('INSERT INTO b.cards (id) VALUES (1)'), /default of column owner/],
+  ['SELECT * FROM public.cards', /Perhaps you meant b\.cards\. Use the qualified name/],
+  [policy('FOR SELECT, UPDATE USING (TRUE)'), /separate policy for each/],
+  [policy('FOR INSERT USING (TRUE)'), /WITH CHECK applies to rows that are being written/],
+  [policy('USING (is_member(id))'), /User-defined functions are not supported/],
+  [policy("USING (title <> auth.jwt() -> 'email')"), /->> to get text/],
+  [policy("USING (id IN (SELECT id FROM cards WHERE title = auth.jwt() -> 'email'))"), /->> to get text/],
+  ["EXECUTE AS USER 'ann@example.org' (SELECT 1)", /id, not the email address/],
+  [asAnn('INSERT INTO b.cards (id) VALUES (1)'), /default of column "owner"/],
   [asAnn('INSERT INTO b.cards (id, owner) VALUES (1, NULL)'), /No policy FOR INSERT .* SHOW POLICIES ON b\.cards/],
   [asAnn("INSERT INTO b.here VALUES ('ann')"), /CREATE POLICY/],
   ["UPDATE b.here SET who = 'ben' WHERE TRUE", /INSERT the row again/],
@@ -39,7 +39,7 @@ before(async () => {
 after(() => server.stop());
 
 for (const [sql, hint] of mistakes) {
-  test(sql, async () => {
+  test(`the error has a helpful hint: ${sql}`, async () => {
     const error = await server.root().fail(sql);
     assert.match(error.hint ?? '', hint, error.message);
   });

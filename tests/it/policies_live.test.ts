@@ -181,7 +181,7 @@ test("the policy sets of one user's subscriptions share a memory limit", async (
   for (const id of ['a', 'b', 'c', 'd']) {
     assert.match(await answer(socket, id), /subscription_ack/);
   }
-  assert.match(await answer(socket, 'e'), /may take 128 MB/);
+  assert.match(await answer(socket, 'e'), /memory limit of 128 MB/);
   assert.match(await answer(other, 'e'), /subscription_ack/);
   socket.unsubscribe('a');
   assert.match(await answer(socket, 'f'), /subscription_ack/);

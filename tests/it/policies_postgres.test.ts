@@ -193,6 +193,6 @@ test('statements under random policies behave as in PostgreSQL', { skip: Postgre
   console.log(seen);
   assert.ok(seen.archived > 0 || total < 1500, 'no rows were archived');
   for (const what of ['found', 'written', 'refused'] as const) {
-    assert.ok(seen[what] > total / 20, `too few statements have ${what} anything`);
+    assert.ok(seen[what] > total / 20, `too few statements with the outcome "${what}"`);
   }
 });

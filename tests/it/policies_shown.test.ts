@@ -70,7 +70,7 @@ test('users can discover a table to which policies give them access', async () =
   kalam(server, 'types', '--token', ann.token, '-o', 'types.ts');
   assert.match(readFileSync(join(server.dir, 'types.ts'), 'utf8'), /s\.posts/);
   assert.match((await ann.fail('SELECT * FROM s.post')).hint!, /Perhaps you meant s\.posts/);
-  assert.match((await ann.fail('SELECT * FROM posts')).hint!, /There is s\.posts/);
+  assert.match((await ann.fail('SELECT * FROM posts')).hint!, /Perhaps you meant s\.posts\. Use the qualified name/);
   assert.equal((await ann.fail('SELECT * FROM s.member')).hint, undefined);
 });
 
@@ -84,9 +84,9 @@ test('EXPLAIN lists the policies, and EXPLAIN (POLICIES) counts the rows that ea
   assert.match(await explain('SELECT room FROM s.posts GROUP BY ROLLUP (room)'),
     /set of s\.members\)\n {4}Policies for SELECT/);
   assert.ok((await explain('UPDATE s.posts SET draft = TRUE WHERE id = 1')).endsWith(`
-  Policies for UPDATE: no policy lets a row through
+  Policies for UPDATE: no policy allows any row
   Policies ${both}
-  Changed rows, policies for UPDATE: no policy lets a row through
+  Changed rows, policies for UPDATE: no policy allows any row
   Changed rows, policies ${both}`));
 
   const counts = async (sql: string) => (await explain(`(POLICIES) ${sql}`)).split(/ ms\n/)[1];
@@ -96,7 +96,7 @@ test('EXPLAIN lists the policies, and EXPLAIN (POLICIES) counts the rows that ea
   assert.equal(await counts('SELECT room FROM s.posts WHERE id = 2'), 'Policies of s.posts let through 0 of 1 rows ' +
     'that meet the filter\n  "Members "read"; all.": 1\n  "published", restrictive: 0');
   assert.match(await counts('SELECT * FROM s.news'), /no table of this statement/);
-  assert.match(String(await root.rows('EXPLAIN (POLICIES) SELECT * FROM s.posts')), /passes by them.*EXECUTE AS USER/);
+  assert.match(String(await root.rows('EXPLAIN (POLICIES) SELECT * FROM s.posts')), /bypasses them.*EXECUTE AS USER/);
   await root.fail('EXPLAIN (POLICIES) DELETE FROM s.posts WHERE TRUE', undefined, /changes rows/);
   const service = await server.createUser('sven', 'service');
   await service.fail("EXECUTE AS USER 'ann' (EXPLAIN (POLICIES) SELECT * FROM s.posts)", 'PERMISSION_DENIED');
@@ -106,7 +106,7 @@ test('\\d shows the policies of a table', () => {
   const text = kalam(server, '--format', 'table', '-c', '\\d s.posts');
   assert.match(text, /s\.posts, type shared.*, row-level security\n/);
   assert.match(text, /published\W+restrictive\W+ALL\W+public\W+NOT draft\W+TRUE/);
-  assert.match(kalam(server, '--format', 'table', '-c', '\\d s.members'), /disabled: closed to users/);
+  assert.match(kalam(server, '--format', 'table', '-c', '\\d s.members'), /disabled \(users have no access\)/);
 });
 
 test('a dump creates policies after all tables, and restores them unchanged', async (t) => {

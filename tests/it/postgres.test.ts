@@ -212,7 +212,7 @@ test('random statements return the same results as in PostgreSQL', { skip: missi
     const found =
       [...differences.values()].sort((a, b) => b.count - a.count).map((d) => `${d.count} times: ${d.example}`);
     assert.ok(counts.same > counts.statements,
-      `${counts.same} answers of ${2 * counts.statements} are alike: too wild to tell anything`);
+      `only ${counts.same} of ${2 * counts.statements} results match, too few for a meaningful test`);
     assert.equal(
-      counts.different, 0, `${counts.different} answers differ, among them:\n${found.slice(0, 25).join('\n')}`);
+      counts.different, 0, `${counts.different} results differ, including:\n${found.slice(0, 25).join('\n')}`);
   });

@@ -166,6 +166,6 @@ test('casts from strings give the same results as in PostgreSQL', { skip: missin
       });
     }
   }
-  console.log(`${texts.length * types.length} casts on both executors, ${excused} answers differ as listed`);
+  console.log(`${texts.length * types.length} casts on both executors, ${excused} results differ as documented`);
   assert.deepEqual(wrong, []);
 });

@@ -26,7 +26,7 @@ const forms: Record<string, string[]> = {
     `SELECT id, (SELECT count(*) FROM (SELECT n FROM notes WHERE parent = p.id ${op} SELECT p.n - 1) x)
       FROM notes p ORDER BY id`,
   ]),
-  'arms of different types': [
+  'set operations on operands of different types': [
     `SELECT id, NULL AS at, price, NULL AS nothing FROM notes WHERE id < 3
       UNION ALL SELECT id, at, NULL, NULL FROM notes WHERE id > 38 ORDER BY 1`,
     'SELECT NULL AS n UNION SELECT n FROM notes WHERE parent = 3 UNION SELECT 0 ORDER BY 1',
@@ -35,7 +35,7 @@ const forms: Record<string, string[]> = {
     'SELECT price::FLOAT8 FROM notes WHERE id < 9 UNION SELECT n FROM notes ORDER BY 1',
     'SELECT count(*) FROM (SELECT price FROM notes INTERSECT SELECT id FROM notes) x',
   ],
-  'parts of JSON': [
+  'functions that expand JSON arrays and objects': [
     "SELECT id, e FROM notes, jsonb_array_elements_text(doc->'tags') e WHERE parent = 2 ORDER BY 1, 2",
     "SELECT id, e->>'id', value->'id' FROM notes LEFT JOIN jsonb_array_elements(doc->'items') e ON true ORDER BY 1, 2",
     "SELECT e.* FROM notes, jsonb_array_elements(doc->'tags') WITH ORDINALITY e WHERE id = 2 ORDER BY ordinality",
@@ -46,7 +46,7 @@ const forms: Record<string, string[]> = {
     'SELECT k, count(*) FROM notes, jsonb_object_keys(doc) k GROUP BY k ORDER BY k',
     `SELECT kind FROM jsonb_array_elements('[{"id": 2}, {"id": 4}]') e JOIN notes ON id = (e->>'id')::INT ORDER BY 1`,
   ],
-  'functions that give rows, in the select list': [
+  'set-returning functions in the select list': [
     "SELECT id, jsonb_array_elements_text(doc->'tags') FROM notes WHERE id = 6",
     "SELECT DISTINCT jsonb_array_elements(doc->'items')->>'id' AS item FROM notes ORDER BY item",
     "SELECT upper(jsonb_array_elements_text(doc->'tags')) FROM notes WHERE parent = 1 ORDER BY 1",
@@ -55,7 +55,7 @@ const forms: Record<string, string[]> = {
     `WITH days AS (SELECT generate_series(TIMESTAMP '2025-12-31', TIMESTAMP '2026-01-03', '1 day')::DATE AS day)
       SELECT day, count(id) FROM days LEFT JOIN notes ON at = day GROUP BY day ORDER BY day`,
   ],
-  'WITH that is read twice': [
+  'WITH queries that are referenced twice': [
     `WITH t AS (SELECT parent, sum(id) AS total FROM notes GROUP BY parent)
       SELECT * FROM t WHERE total > (SELECT avg(total) FROM t) ORDER BY parent`,
     `WITH t(a, b) AS (SELECT id, parent FROM notes ORDER BY n, id LIMIT 9), u AS (SELECT DISTINCT b FROM t)
@@ -66,7 +66,7 @@ const forms: Record<string, string[]> = {
     `WITH t AS (SELECT id, random() AS r FROM notes ORDER BY random() LIMIT 7)
       SELECT count(*) FROM t JOIN t u USING (id, r)`,
   ],
-  'places in a partition': [
+  'window functions that use the position in the partition': [
     'SELECT id, ntile(7) OVER w, ntile(1) OVER w, ntile(99) OVER w FROM notes WINDOW w AS (ORDER BY id) ORDER BY id',
     `SELECT id, ntile(3) OVER w, percent_rank() OVER w, cume_dist() OVER w, nth_value(kind, 2) OVER w
       FROM notes WINDOW w AS (ORDER BY id) ORDER BY id LIMIT 20`,

@@ -126,9 +126,9 @@ test('random predicates give consistent results (TLP and NoREC)', { timeout: 1_2
     await Promise.all(clients.map((c) => c.ok(`DROP TABLE t${round}`, undefined, 'l')));
   }
   console.log(
-    `${Math.round(done)} predicates checked in eight ways on both executors, ${Math.round(skipped)} left out for ` +
+    `${Math.round(done)} predicates tested with eight checks on both executors, ${Math.round(skipped)} skipped for ` +
     `errors, ${wrong.length} contradictions`);
-  assert.ok(skipped < total * 0.3, `${skipped} of ${total} are errors: too wild to tell anything`);
+  assert.ok(skipped < total * 0.3, `${skipped} of ${total} predicates raise errors, too many for a meaningful test`);
   assert.equal(wrong.length, 0,
     `${wrong.length} contradictions, among them:\n` +
       wrong.sort((a, b) => a.length - b.length).slice(0, 10).join('\n'));

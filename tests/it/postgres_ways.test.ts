@@ -122,7 +122,7 @@ class Round {
   private async compare(s: Statement, randomRuns: number): Promise<boolean> {
     const literals = this.r.chance(0.5);
     const [ours, theirs, first] = await Promise.all(this.wires.map((wire) => answer(wire, s, literals)));
-    assert.equal(theirs.error, undefined, `PostgreSQL refuses ${withLiterals(s)}: ${theirs.error?.M}`);
+    assert.equal(theirs.error, undefined, `PostgreSQL rejects ${withLiterals(s)}: ${theirs.error?.M}`);
     withRows += s.kind !== 'write' && theirs.rows.length > 0 ? 1 : 0;
     const cheapest = difference(s.sql, ours, theirs);
     let found = cheapest ?? difference(s.sql, first, theirs);
@@ -130,7 +130,7 @@ class Round {
       found = difference(s.sql, await answer(this.anyWay, s, literals), theirs);
     }
     if (found) {
-      const how = [this.name, cheapest ? 'the cheapest way' : 'another way', literals ? 'literals' : 'parameters',
+      const how = [this.name, cheapest ? 'cheapest path' : 'random path', literals ? 'literals' : 'parameters',
         this.inTransaction && 'in a transaction', this.guarded && 'under policies'];
       differences.push(`${withLiterals(s).replace(/ +/g, ' ')}\n    ${how.filter(Boolean).join(', ')}: ${found}`);
       if (process.env.KL_IT_ALL) {
@@ -161,6 +161,6 @@ test('every access path returns the same result', { skip: Postgres.missing(), ti
       await Promise.all([postgres.stop(), ...servers.map((s) => s.stop())]);
     }
     const shortest = differences.toSorted((a, b) => a.length - b.length).slice(0, 10);
-    assert.equal(differences.length, 0, `${differences.length} answers differ, among them:\n${shortest.join('\n')}`);
-    assert.ok(withRows > total / 2, `only ${withRows} of ${total} answers have rows: that tells little`);
+    assert.equal(differences.length, 0, `${differences.length} results differ, including:\n${shortest.join('\n')}`);
+    assert.ok(withRows > total / 2, `only ${withRows} of ${total} results have rows, too few for a meaningful test`);
   });

@@ -35,11 +35,11 @@ test('unconsumed messages are reported until they are acknowledged', async () =>
   await root.all("INSERT INTO p.t VALUES (1); CONSUME FROM p.events GROUP 'mailer' FROM EARLIEST LIMIT 1");
   await root.ok("ACK p.events GROUP 'mailer' UPTO OFFSET 0");
   await root.ok('INSERT INTO p.t VALUES (2), (3), (4)');
-  assert.equal(await only('group_unread'), undefined, 'a worker has a moment');
+  assert.equal(await only('group_unread'), undefined, 'a group has a grace period');
   clock.set(1);
   const found = (await only('group_unread'))!;
   assert.equal(found.severity, 'critical');
-  assert.equal(found.message, '3 messages of p.events wait: group mailer takes none');
+  assert.equal(found.message, '3 messages in p.events await delivery: group mailer is not consuming');
   assert.equal(found.page, 'topics/p.events/groups/mailer');
   assert.equal((await root.objects(String(found.look_at)))[0]!.lag, '3');
   assert.equal(await counted('group_unread'), 1);

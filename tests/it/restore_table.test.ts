@@ -69,7 +69,7 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
     assert.deepEqual(await ann.rows("SELECT id FROM c.notes WHERE body = 'changed'"), [[7]]);
     await ann.fail("INSERT INTO c.notes (id, code) VALUES (1, 5000)", undefined, /Primary key violation/);
     await ann.fail('INSERT INTO c.notes (id, code) VALUES (5000, 9000)', undefined, /violates unique constraint/);
-    assert.equal(await count(bob), '100', 'others keep what they have');
+    assert.equal(await count(bob), '100', 'other users keep their rows');
   });
 
   test('restores into a new table, and restores a dropped table', async () => {
@@ -78,9 +78,9 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
     assert.deepEqual(await bob.rows("SELECT id FROM c.notes_old WHERE body = 'bob 77'"), [[77]]);
     await bob.ok('INSERT INTO c.notes SELECT * FROM c.notes_old WHERE id > 100');
     assert.equal(await count(bob), '2500');
-    await run(root, "RESTORE TABLE c.notes FROM 'b/all' INTO c.everybody");
-    assert.deepEqual([await count(bob, 'c.everybody'), await count(ann, 'c.everybody')], ['2500', '2500']);
-    await root.all('DROP TABLE c.items; DROP TABLE c.notes_old; DROP TABLE c.everybody');
+    await run(root, "RESTORE TABLE c.notes FROM 'b/all' INTO c.all_users");
+    assert.deepEqual([await count(bob, 'c.all_users'), await count(ann, 'c.all_users')], ['2500', '2500']);
+    await root.all('DROP TABLE c.items; DROP TABLE c.notes_old; DROP TABLE c.all_users');
     await run(root, "RESTORE TABLE c.items FROM 'b/all'");
     assert.equal(await count(root, 'c.items'), '3000');
   });
@@ -155,19 +155,19 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
 
   test('rejects invalid restores', async () => {
     for (const [sql, why] of [
-      ["RESTORE TABLE c.own FROM 'b/own'", /say whose rows/],
+      ["RESTORE TABLE c.own FROM 'b/own'", /FOR USER or INTO is required/],
       ["RESTORE TABLE c.items FOR USER 'ann' FROM 'b/all'", /SHARED table/],
-      ["RESTORE TABLE c.log FROM 'b/all'", /no rows that a backup could hold/],
+      ["RESTORE TABLE c.log FROM 'b/all'", /backups contain only the rows of USER and SHARED tables/],
       ["RESTORE TABLE c.items FROM 'b/all' INTO c.own", /already exists/],
       ["RESTORE TABLE c.items FROM 'b/all' INTO nowhere.x", /Namespace 'nowhere' does not exist/],
-      ["RESTORE TABLE c.items FROM 'b/none'", /no folder/],
-      ["RESTORE TABLE other.items FROM 'b/all' INTO c.x", /no namespace 'other'/],
+      ["RESTORE TABLE c.items FROM 'b/none'", /directory .* does not exist/],
+      ["RESTORE TABLE other.items FROM 'b/all' INTO c.x", /no namespace "other"/],
     ] as [string, RegExp][]) {
       await root.fail(sql, undefined, why);
     }
     await ann.fail("RESTORE TABLE c.own FOR USER 'ann' FROM 'b/own'", 'PERMISSION_DENIED', /restore operations/);
     await failing(root, "RESTORE TABLE c.never FROM 'b/all'", /has no table c\.never/);
-    await failing(root, "RESTORE TABLE c.own FOR USER 'bob' FROM 'b/own'", /no rows of user 'bob'/);
+    await failing(root, "RESTORE TABLE c.own FOR USER 'bob' FROM 'b/own'", /no rows of user "bob"/);
   });
 
   test('a restore that is interrupted by a crash is atomic and runs exactly once', async () => {
@@ -188,7 +188,7 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
       await root.ok('INSERT INTO c.items VALUES (9999)');
       await server.kill();
       await server.start();
-      assert.equal(await count(root, 'c.items'), '3001', 'what was written since stays');
+      assert.equal(await count(root, 'c.items'), '3001', 'later writes are kept');
     }
     await eventually(async () => assert.equal(await root.value(
       "SELECT count(*) FROM system.jobs WHERE job_type = 'cleanup' AND finished_at IS NULL"), '0'));

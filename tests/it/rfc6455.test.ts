@@ -281,7 +281,7 @@ describe('7: closing', () => {
       const raw = await open();
       raw.send(close, payload);
       assert.equal((await raw.closeFrame()).code, payload.length ? payload.readUInt16BE(0) : 1000);
-      await eventually(() => assert.ok(raw.ended, 'the connection ends'));
+      await eventually(() => assert.ok(raw.ended, 'the connection closes'));
     }
   });
   test('a close frame is accepted in the middle of a message', async () => {
@@ -289,7 +289,7 @@ describe('7: closing', () => {
     raw.send(text, subscribe('half').slice(0, 20), { fin: false });
     raw.send(close, closePayload(1000));
     assert.equal((await raw.closeFrame()).code, 1000);
-    await eventually(() => assert.ok(raw.ended, 'the connection ends'));
+    await eventually(() => assert.ok(raw.ended, 'the connection closes'));
   });
   test('7.4: valid close codes are echoed', async () => {
     for (const code of [
@@ -298,7 +298,7 @@ describe('7: closing', () => {
       const raw = await open();
       raw.send(close, closePayload(code));
       assert.equal((await raw.closeFrame()).code, code);
-      await eventually(() => assert.ok(raw.ended, 'the connection ends'));
+      await eventually(() => assert.ok(raw.ended, 'the connection closes'));
     }
   });
   test('7.4: invalid close codes are rejected', async () => {
@@ -316,7 +316,7 @@ describe('7: closing', () => {
       encode(close, closePayload(1000)), encode(text, subscribe('late')), encode(ping, 'late'), Buffer.from('rubbish')
     ]));
     assert.equal((await raw.closeFrame()).code, 1000);
-    await eventually(() => assert.ok(raw.ended, 'the connection ends'));
+    await eventually(() => assert.ok(raw.ended, 'the connection closes'));
     assert.ok(!raw.messages().some((m) => m.type === 'subscription_ack') && !raw.frames.some((f) => f.op === pong));
     const broken = await open();
     broken.write(Buffer.concat([encode(3, ''), encode(text, subscribe('late')), encode(text, 'x'.repeat(60_000))]));
@@ -331,16 +331,16 @@ describe('7: closing', () => {
     raw.send(text, subscribe('late'));
     raw.send(ping, 'late');
     await sleep(300); // an incorrect close would happen within this time
-    assert.equal(raw.ended, false, 'it waits');
+    assert.equal(raw.ended, false, 'the server waits');
     raw.send(close, closePayload(1011));
-    await eventually(() => assert.ok(raw.ended, 'the connection ends'));
+    await eventually(() => assert.ok(raw.ended, 'the connection closes'));
     assert.equal(raw.frames[raw.frames.length - 1].op, close);
   });
   test("a client that does not reply to the server's close frame is disconnected", async () => {
     const raw = await open();
     raw.send(text, 'no JSON');
     await raw.frame(close);
-    await eventually(() => assert.ok(raw.ended, 'the connection ends'), 10_000);
+    await eventually(() => assert.ok(raw.ended, 'the connection closes'), 10_000);
   });
   test('a client that disconnects without a close frame loses its subscriptions', async () => {
     const raws = await Promise.all(Array.from({ length: 20 }, open));
@@ -357,7 +357,7 @@ describe('7: closing', () => {
     await eventually(
       async () => assert.equal(
         await server.root().value("SELECT COUNT(*) FROM system.live WHERE subscription_id = 'gone'"), '0'));
-    await eventually(() => assert.ok(raws.every((r) => r.ended), 'all end'));
+    await eventually(() => assert.ok(raws.every((r) => r.ended), 'all connections close'));
   });
 });
 

@@ -122,7 +122,7 @@ class Writer {
   private async find(word: string): Promise<void> {
     const found = await this.ask(`SELECT id FROM ${this.table} WHERE body @@ $1 ORDER BY id`, [word]);
     const wanted = [...this.rows].filter(([, row]) => row.word === word).map(([id]) => id).sort((a, b) => a - b);
-    assert.deepEqual(found.map(([id]) => Number(id)), wanted, `who has ${word}`);
+    assert.deepEqual(found.map(([id]) => Number(id)), wanted, `rows that contain ${word}`);
   }
   private async check(id: number): Promise<void> {
     const row = this.rows.get(id);

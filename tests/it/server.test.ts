@@ -54,7 +54,7 @@ describe('configuration', () => {
       ['[server]\nport = 1\nport = 2', /port/],
       [{ 'cluster.peers': ['a'] }, /cluster\.peers/],
       [{ 'cluster.peers': ['2@127.0.0.1:1@http://127.0.0.1:2'], 'auth.jwt_secret': '0123456789abcdef'.repeat(4),
-        'cluster.heartbeat_interval_ms': 500 }, /election_timeout_ms must be longer/],
+        'cluster.heartbeat_interval_ms': 500 }, /election_timeout_ms must be greater/],
       [{}, /KALAMDB_SERVER_WORKERS|server\.workers/, { KALAMDB_SERVER_WORKERS: 'many' }],
       [{ 'websocket.heartbeat_interval_secs': 20, 'websocket.client_timeout_secs': 10 },
         /heartbeat_interval_secs|client_timeout_secs/],
@@ -77,7 +77,7 @@ describe('configuration', () => {
       const r = run(['--listen', '0.0.0.0:0'], { KALAMDB_JWT_SECRET: secret });
       assert.equal(r.status, 1, `${secret}: ${r.status}`);
       assert.match(r.err, /jwt_secret/);
-      assert.ok(!r.err.includes(secret) || secret === 'short', 'not shown');
+      assert.ok(!r.err.includes(secret) || secret === 'short', 'the secret is hidden');
     }
   });
   test('a key that is accepted only for compatibility produces a warning', async () => {
@@ -114,7 +114,7 @@ describe('lifecycle', () => {
     assert.equal(busy.status, 1);
     assert.match(busy.err, new RegExp(String(s.port)));
     await s.root().ok('SELECT 1');
-    assert.ok(existsSync(s.tokenFile), 'the refused server did not take the token file away');
+    assert.ok(existsSync(s.tokenFile), 'the server that failed to start did not remove the token file');
     await s.stop();
   });
   test('the token file is private, is regenerated at startup, and is removed at shutdown', async () => {
@@ -180,9 +180,9 @@ describe('lifecycle', () => {
     };
     const before = readFileSync(config, 'utf8');
     await reload(before.replace('"info"', '"debug"') + '[server]\nworkers = 3\n',
-      /^(?=[^]*logging.level is now "debug")[^]*server.workers has changed: that takes effect at the next start/);
+      /^(?=[^]*logging.level is now "debug")[^]*server.workers has changed; .* takes effect at the next start/);
     assert.equal(await level(), 'debug');
-    await reload('nonsense', /the configuration stays as it was: .*server\.toml/);
+    await reload('nonsense', /reload failed, keeping the previous configuration: .*server\.toml/);
     assert.equal(await level(), 'debug');
     process.kill(s.pid, 'SIGUSR1');
     process.kill(s.pid, 'SIGUSR2');

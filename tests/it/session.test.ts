@@ -98,7 +98,7 @@ test('a newer token of the same user extends the session', async () => {
   assert.equal((await authenticate(raw, token('nora', 3600))).user, 'nora');
   advance(60); // the first token expires
   await sleep(2500); // the server checks the session at every heartbeat
-  assert.ok(isOpen(raw), 'the first token has expired');
+  assert.ok(isOpen(raw), 'the connection outlives its first token');
   await client.ok('INSERT INTO s.t VALUES (7)');
   await raw.message((m) => m.type === 'change' && m.subscription_id === 'kept');
   raw.end();
@@ -201,6 +201,6 @@ test('an unresponsive peer is disconnected', async () => {
   await eventually(async () => assert.equal(await live(), '0'), 8000);
   raw.tcp.resume();
   assert.equal((await raw.closeFrame()).reason, 'Heartbeat timeout');
-  assert.ok(raw.frames.some((f) => f.op === op.ping), 'it was asked before');
-  await eventually(() => assert.ok(raw.ended, 'without an answer'), 8000);
+  assert.ok(raw.frames.some((f) => f.op === op.ping), 'the server sent a ping first');
+  await eventually(() => assert.ok(raw.ended, 'the connection closes without a reply to the close frame'), 8000);
 });

@@ -74,7 +74,7 @@ test('a token refresh continues the session', async () => {
 test('KILL SESSION ends a session and its connections; only administrators can kill those of others', async () => {
   const [one, two, dora] = [await logIn('bob'), await logIn('bob'), await logIn('dora')];
   const socket = await Socket.open(two.client);
-  await one.client.fail(`KILL SESSION '${dora.id}'`, 'SQL_EXECUTION_ERROR', /Session '\w+' not found/);
+  await one.client.fail(`KILL SESSION '${dora.id}'`, 'SQL_EXECUTION_ERROR', /session "\w+" not found/);
   assert.equal(await one.client.message(`KILL SESSION '${two.id}'`), `Session killed: ${two.id}`);
   assert.equal((await two.client.post('/v1/api/sql', { sql: 'SELECT 1' })).status, 401);
   assert.equal((await two.refresh()).status, 401);

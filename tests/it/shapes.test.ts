@@ -154,11 +154,11 @@ test('a multi-row INSERT is equivalent to one INSERT per row', { timeout: 120_00
     }
     if (bulk.status === 'error') {
       if (!failed) {
-        faults.push(`${rows.join(', ')}: only together: ${bulk.error!.message}`);
+        faults.push(`${rows.join(', ')}: only the multi-row INSERT fails: ${bulk.error!.message}`);
       }
       assert.equal(await a.value('SELECT COUNT(*) FROM p.bulk'), '0');
     } else if (failed) {
-      faults.push(`${rows.join(', ')}: only one by one`);
+      faults.push(`${rows.join(', ')}: only a single-row INSERT fails`);
     } else {
       good++;
       const read = (t: string) => a.rows(`SELECT id, s, d, m, t, o, dt FROM p.${t} ORDER BY id`);

@@ -88,7 +88,7 @@ describe('files in tables with policies', () => {
 
   test("files count toward the uploader's quota together with private files, also after a restore", async () => {
     const full = (sql: string) =>
-      refused('FILE_QUOTA_EXCEEDED', /'eve' .* they have 904/, eve, sql, { p: 'x'.repeat(100) });
+      refused('FILE_QUOTA_EXCEEDED', /"eve" .* 904 bytes are in use/, eve, sql, { p: 'x'.repeat(100) });
     await post(eve, 50, 2, 'x'.repeat(500));
     await uploaded(eve, "UPDATE f.own SET photo = FILE('p') WHERE id = 1", { p: 'x'.repeat(400) });
     await full("UPDATE f.own SET photo = FILE('p') WHERE id = 11");

@@ -72,7 +72,7 @@ describe('shared streams', () => {
     await ann.ok("INSERT INTO s.here (id, v) VALUES (1, 'second')");
     await eve.ok('INSERT INTO s.here (id, room) VALUES (2, 2)');
     await eve.fail('INSERT INTO s.here (id) VALUES (3)', 'PERMISSION_DENIED', /new row violates/);
-    await bob.fail('INSERT INTO s.here (id) VALUES (4), (1)', 'PERMISSION_DENIED', /the row that has this key/);
+    await bob.fail('INSERT INTO s.here (id) VALUES (4), (1)', 'PERMISSION_DENIED', /the existing row with this key/);
     await bob.ok('DELETE FROM s.here WHERE id = 1');
     assert.deepEqual(await bob.rows('SELECT id, who, v FROM s.here'), [[1, 'ann', 'second']]);
     assert.deepEqual(await eve.rows('SELECT who, count(*) FROM s.here GROUP BY who'), [['eve', '1']]);

@@ -251,14 +251,14 @@ describe('with email confirmation', () => {
     const statements = ["CONSUME FROM auth.mails GROUP 'acme' FROM EARLIEST", 'CONSUME FROM auth.mails FROM EARLIEST',
       "PUBLISH TO auth.mails VALUE '{}'", "BEGIN; PUBLISH TO auth.mails VALUE '{}'; COMMIT"];
     for (const sql of statements) {
-      await acme.fail(sql, 'PERMISSION_DENIED', /acts for 'acme-%' only/);
+      await acme.fail(sql, 'PERMISSION_DENIED', /acts only for "acme-%"/);
     }
     const topic_id = 'auth.mails';
     assert.equal((await acme.post('/v1/api/topics/consume', { topic_id, group_id: 'acme' })).status, 403);
     assert.equal((await acme.post('/v1/api/topics/publish', { topic_id, value: '{}' })).status, 403);
     const socket = await Socket.open(acme);
     socket.send({ type: 'consume', consume: { id: 'c', topic_id, group_id: 'acme', start: 'Earliest' } });
-    assert.match(String((await socket.find((m) => m.type === 'error')).message), /about all users/);
+    assert.match(String((await socket.find((m) => m.type === 'error')).message), /covers all users/);
     socket.drop();
     assert.ok((await mailer.rows("CONSUME FROM auth.mails GROUP 'mailer' FROM EARLIEST")).length > 0);
   });
@@ -304,8 +304,8 @@ describe('without email confirmation', () => {
     assert.deepEqual(answers.map(({ http }) => http).sort(), [200, 409, 409, 409]);
     const session = answers.find(({ http }) => http === 200)!.session!;
     assert.equal(await clientOf(server, session).value('SELECT CURRENT_USER()'), await idOf(emails[0]));
-    await root.fail("CREATE USER other EMAIL 'ANN@example.org'", undefined, /Another account has this e-mail/);
-    await root.fail("ALTER USER root SET EMAIL 'ANN@example.org'", undefined, /Another account has this e-mail/);
+    await root.fail("CREATE USER other EMAIL 'ANN@example.org'", undefined, /another account already has this email/);
+    await root.fail("ALTER USER root SET EMAIL 'ANN@example.org'", undefined, /another account already has this email/);
   });
 
   test('login by address reflects ALTER, DROP and RESTORE USER', async () => {

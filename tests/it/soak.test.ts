@@ -108,7 +108,7 @@ class Target {
       return broken ? this.logged(text) : ok;
     } catch (e) {
       if ((e as Error).name === 'TimeoutError') {
-        return { what: 'late', text: `no answer after ${LATE_MS} ms` };
+        return { what: 'late', text: `no response after ${LATE_MS} ms` };
       }
       if (/^upgrade refused: (?!500)/.test((e as Error).message)) {
         return false; // an HTTP error: the user has lost access, or has too many connections
@@ -142,7 +142,7 @@ class Target {
       return undefined;
     }
     const { line, text } = reason(this.server);
-    return { what: `ended ${line}`, text: `the server ended:\n${text}` };
+    return { what: `ended ${line}`, text: `the server exited:\n${text}` };
   }
 }
 
@@ -175,10 +175,10 @@ async function describe(
   const end = Date.now() + SHRINK_MS;
   for (const list of [[of], ...beside.map((s) => [s]), before.slice(-30), before.slice(-300), before]) {
     if (Date.now() < end && (await fails(list))) {
-      return `${text}\nagain on a new server:\n${printed(await shortest(list, fails, end))}`;
+      return `${text}\nreproduced on a new server:\n${printed(await shortest(list, fails, end))}`;
     }
   }
-  return `${text}\nnot again on a new server; it was the answer to\n${printed([of])}\nafter\n` +
+  return `${text}\nnot reproduced on a new server; it was the response to\n${printed([of])}\nafter\n` +
     printed(before.slice(-20));
 }
 
@@ -230,16 +230,16 @@ async function round(random: Random): Promise<string[]> {
   const [longest] = await Promise.all([
     timed(neighbour, 1_000_000, going).catch((e: Error) => e), ...connections
   ]);
-  console.log(`${count} statements, ${succeeded} of them without an error; the neighbour's INSERTs took up to ` +
+  console.log(`${count} statements, ${succeeded} of them without an error; the neighbor's INSERTs took up to ` +
     `${longest} ms, ${quiet} ms before`);
 
   const faults: string[] = [];
   if (server.alive()) {
     await server.stop(20_000 * slow).catch((e: Error) => faults.push(e.message));
     if (typeof longest !== 'number') {
-      faults.push(`an INSERT of the neighbour failed: ${longest.message}`);
+      faults.push(`an INSERT of the neighbor failed: ${longest.message}`);
     } else if (long && longest > (3000 + 20 * quiet) * slow) {
-      faults.push(`an INSERT of the neighbour took ${longest} ms, and ${quiet} ms before`);
+      faults.push(`an INSERT of the neighbor took ${longest} ms, and ${quiet} ms before`);
     }
   }
   await target.remove();

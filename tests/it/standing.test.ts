@@ -215,10 +215,10 @@ test('a query adapts to changes of its table, and misses nothing while it is bro
 test('users can add queries on their own rows if the topic allows it', async () => {
   const heard = await make('u', '');
   const add = (name: string, more = '') => `ALTER TOPIC u.t ADD QUERY ${name} (SELECT id FROM u.tasks) ${more}`;
-  await ann.fail(add('one'), 'PERMISSION_DENIED', /takes no queries of users/);
+  await ann.fail(add('one'), 'PERMISSION_DENIED', /does not allow user queries/);
   await root.ok('ALTER TOPIC u.t SET (user_queries = 2)');
   await ann.all(`${add('one')}; ${add('two', 'FOR CURRENT_USER')}`);
-  await ann.fail(add('three'), undefined, /at most 2 queries of one user/);
+  await ann.fail(add('three'), undefined, /at most 2 queries per user/);
   await bob.fail(add('spy', "FOR USER 'ann'"), 'PERMISSION_DENIED');
   await bob.fail('ALTER TOPIC u.t DROP QUERY one', undefined, /does not exist/);
   await bob.fail("ALTER TOPIC u.t DROP QUERY one FOR USER 'ann'", 'PERMISSION_DENIED');
@@ -239,7 +239,7 @@ test('users can add queries on their own rows if the topic allows it', async () 
   assert.equal(JSON.parse(exported).query, 'SELECT id FROM u.tasks');
   await root.ok('ALTER TOPIC u.t SET (user_queries = 0)');
   await ann.ok('ALTER TOPIC u.t DROP QUERY one');
-  await ann.fail(add('one'), 'PERMISSION_DENIED', /takes no queries of users/);
+  await ann.fail(add('one'), 'PERMISSION_DENIED', /does not allow user queries/);
 });
 
 test('a bound service account cannot bypass policies by consuming a topic', async () => {
@@ -262,11 +262,11 @@ test("a user's expensive queries fall behind and catch up without blocking the w
     await heard.news();
     assert.equal(heard.answer('slow', 'ann').size, 15 * (round + 1));
   }
-  assert.ok(fellBehind, 'not all in the commit');
+  assert.ok(fellBehind, 'some messages are published after the commit');
   await bob.all(`ALTER TOPIC k.t ADD QUERY large (SELECT repeat(title, 70000) FROM k.tasks);
     INSERT INTO k.tasks (id, title) VALUES (1, 'x')`);
   await untilCurrent(root);
-  assert.match(String((await heard.news())[0]!.row._error), /more than 65536 bytes/);
+  assert.match(String((await heard.news())[0]!.row._error), /exceed the limit of 65536 bytes/);
 });
 
 test("the writer thread does not bind a user's queries when they are added, fail or fall behind", async () => {

@@ -98,7 +98,7 @@ async function play(
     }));
     // Each list can have one statement in flight when the server is killed.
     assert.ok(written >= (breakAt - lists.length) / 2,
-      `${written} of the ${breakAt} statements before the upset have succeeded`);
+      `only ${written} of the ${breakAt} statements before the disruption succeeded`);
     server = await next!;
     heard.client = server.root();
     await eventually(async () => await server.root().all(changes.join(';')), 30_000);

@@ -35,7 +35,7 @@ test('each sample has the current counters and the latencies since the previous 
   assert.ok(second!.sampled_at - first!.sampled_at >= 4_000_000);
   assert.ok(second!.commit_us_p50! > 0 && second!.commit_us_p50! <= second!.commit_us_p99!);
   const [, , third] = await samples(3);
-  assert.equal(third!.commit_us_p99, null, 'nothing was committed since');
+  assert.equal(third!.commit_us_p99, null, 'nothing was committed since the previous sample');
   assert.equal(third!.writes_total, second!.writes_total);
 });
 

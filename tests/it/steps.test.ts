@@ -102,7 +102,7 @@ test('a query that exceeds its budget restarts in DuckDB without returning a row
   assert.deepEqual(sorted(await db.rows(skewed)), ['1,1', '50,5000']);
   assert.equal(await givenUp(), before + 1);
   assert.match(await analyze(skewed), /Gave up, then DuckDB \(spent \d+ of a budget of \d+\)/);
-  assert.match(server.log(), /gave up natively, then DuckDB: SELECT p\.id/);
+  assert.match(server.log(), /fell back to DuckDB: SELECT p\.id/);
 });
 
 test("the fallback to DuckDB sees a transaction's changes, and works inside a write", async () => {

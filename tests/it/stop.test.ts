@@ -86,7 +86,7 @@ test('pending requests get status 503 at shutdown', { timeout: 60_000 }, async (
   const stopped = server.stop();
   const begun = Date.now();
   assert.match(String((await asked.poll)[1]), /shutting down/);
-  assert.ok(Date.now() - begun < 8000, 'who only waits is not waited for');
+  assert.ok(Date.now() - begun < 8000, 'a long poll is answered without waiting for the grace period');
   // The server waits ten seconds for the other requests. Suspend it, so that the endless statements use no CPU time.
   process.kill(server.pid, 'SIGSTOP');
   await sleep(9000); // most of the ten seconds

@@ -48,7 +48,8 @@ describe('files in storages', { concurrency: false }, () => {
   test('a file is replaced atomically', async () => {
     const copy = (rows: string, more = '') => `COPY (${rows}) TO STORAGE 'lake' 'place/p.csv' ${more}`;
     await root.ok(copy('SELECT 1 AS a'));
-    await root.fail(copy('SELECT 2 AS a'), 'SQL_EXECUTION_ERROR', /there is a file 'place\/p.csv' in storage 'lake'/);
+    await root.fail(copy('SELECT 2 AS a'), 'SQL_EXECUTION_ERROR',
+      /file "place\/p.csv" already exists in storage "lake"/);
     const late = 'SELECT 1 / (i - 300000) AS a FROM generate_series(1, 300000) AS g(i)';
     await root.fail(copy(late, '(OVERWRITE)'), 'SQL_EXECUTION_ERROR', /division by zero/);
     await root.fail(`SET statement_timeout = 50;
@@ -88,8 +89,9 @@ describe('files in storages', { concurrency: false }, () => {
     await root.ok("COPY s.into (id, name) FROM STORAGE 'lake' 'few.csv' (HEADER false, DELIMITER ';')");
     assert.deepEqual(
       await root.rows('SELECT id, name, n FROM s.into ORDER BY id'), [['7', '007', null], ['8', null, null]]);
-    await root.fail("COPY s.into FROM STORAGE 'lake' 'few.csv'", 'INVALID_SQL', /columns for 15/);
-    await root.fail("COPY s.into (id) FROM STORAGE 'lake' 'all/t.csv' (OVERWRITE)", 'INVALID_SQL', /is for COPY .. TO/);
+    await root.fail("COPY s.into FROM STORAGE 'lake' 'few.csv'", 'INVALID_SQL', /but INSERT expects 15/);
+    await root.fail("COPY s.into (id) FROM STORAGE 'lake' 'all/t.csv' (OVERWRITE)", 'INVALID_SQL',
+      /applies only to COPY .. TO/);
   });
 
   test('decimals keep every digit, or the file is rejected', async () => {
@@ -107,7 +109,7 @@ describe('files in storages', { concurrency: false }, () => {
       [[wanted[0]![1]], ['0.1000000000']]);
     copyFileSync(join(import.meta.dirname, 'data/wide_decimal.parquet'), join(lake, 'wide.parquet'));
     await root.fail("SELECT * FROM read_parquet(STORAGE 'lake', 'wide.parquet')", undefined,
-      /column "price" has decimals of 40 digits: there are at most 38/);
+      /column "price" has decimals with 40 digits, but the maximum is 38/);
   });
 
   test('options are applied to the file, and invalid ones are rejected', async () => {
@@ -124,10 +126,12 @@ describe('files in storages', { concurrency: false }, () => {
     assert.deepEqual(JSON.parse(readFileSync(join(lake, 'o/a.json'), 'utf8')), [{ a: 1, b: 'x;y' }]);
     await root.ok(copy('a.parquet', '(COMPRESSION gzip)'));
     for (const [path, options, message] of [
-      ['a.txt', '', /has to end in/], ['a', '', /has to end in/], ['a.parquet.gz', '', /has to end in/],
-      ['b.csv', '(FORMAT parquet)', /another format/], ['b.csv', '(COMPRESSION gzip)', /is for Parquet/],
-      ['b.parquet', '(COMPRESSION brotli9)', /COMPRESSION is/], ['b.parquet', '(HEADER)', /HEADER is for CSV/],
-      ['b.csv', "(DELIMITER ';;')", /one ASCII character/], ['b.csv', '(ENCODING utf8)', /not "ENCODING"/],
+      ['a.txt', '', /must end in/], ['a', '', /must end in/], ['a.parquet.gz', '', /must end in/],
+      ['b.csv', '(FORMAT parquet)', /does not match the file extension/],
+      ['b.csv', '(COMPRESSION gzip)', /applies only to Parquet/],
+      ['b.parquet', '(COMPRESSION brotli9)', /COMPRESSION must be/],
+      ['b.parquet', '(HEADER)', /HEADER applies only to CSV/],
+      ['b.csv', "(DELIMITER ';;')", /a single ASCII character/], ['b.csv', '(ENCODING utf8)', /not "ENCODING"/],
       ['b.csv', '(OVERWRITE', /syntax error/],
     ] as const) {
       await root.fail(copy(path, options), 'INVALID_SQL', message);
@@ -153,7 +157,7 @@ describe('files in storages', { concurrency: false }, () => {
     assert.deepEqual(await root.rows(`SELECT f.label, t.name FROM read_parquet(STORAGE 'lake', '2026/**') f
       JOIN s.t ON t.id = f.id ORDER BY f.id`), [['m01', 'one, "x"'], ['m02', null]]);
     await root.fail("INSERT INTO s.months (id) SELECT * FROM read_parquet(STORAGE 'lake', '2026/**')", 'INVALID_SQL',
-      /the query has 3 columns for 1/);
+      /the query returns 3 columns, but INSERT expects 1/);
   });
 
   test('nested values are read as JSON, and 128-bit numbers as decimals', async () => {

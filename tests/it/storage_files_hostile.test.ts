@@ -45,7 +45,7 @@ describe('hostile files and paths in storages', {concurrency : false}, () => {
         }
         writeFileSync(join(lake, `${'x'.repeat(200)}.csv`), 'a\n1\n');
         await root.fail(
-            "SELECT * FROM read_csv(STORAGE 'lake', '*x*x*x*x*x*y*.csv')", 'INVALID_INPUT', /too many stars/);
+            "SELECT * FROM read_csv(STORAGE 'lake', '*x*x*x*x*x*y*.csv')", 'INVALID_INPUT', /too many wildcards/);
         await root.ok(
             "COPY (SELECT 2 AS a) TO STORAGE 'lake' 'link.csv' (OVERWRITE)"); // replaces the link, not its target
         assert.equal(readFileSync(join(dir, 'secret.csv'), 'utf8'), 'a\n1\n');
@@ -129,7 +129,7 @@ describe('hostile files and paths in storages', {concurrency : false}, () => {
                       `${quote(store.credentials)} CONFIG ${quote(store.config)}`);
         await root.ok("COPY (SELECT i AS id FROM generate_series(1, 1000) AS g(i)) TO STORAGE 'far' 'a/1.parquet'");
         await root.fail(
-            "COPY (SELECT 1 AS id) TO STORAGE 'far' 'a/1.parquet'", 'SQL_EXECUTION_ERROR', /there is a file/);
+            "COPY (SELECT 1 AS id) TO STORAGE 'far' 'a/1.parquet'", 'SQL_EXECUTION_ERROR', /already exists in storage/);
         await root.ok("COPY (SELECT 1001 AS id) TO STORAGE 'far' 'a/2.parquet'");
         const sum = "SELECT count(*), sum(id) FROM read_parquet(STORAGE 'far', 'a/*.parquet')";
         assert.deepEqual(await root.rows(sum), [ [ '1001', '501501' ] ]);

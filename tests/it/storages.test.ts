@@ -101,8 +101,8 @@ for (const [type, start] of Object.entries(kinds)) {
         ['backup.json', 'data/000001', 'data/000002']);
       await root.fail(`BACKUP DATABASE b TO '${address}'`, undefined, /is not empty/);
       await root.fail(
-        `BACKUP DATABASE b TO '${address.replace('vault', 'elsewhere')}'`, undefined, /No storage is registered for/);
-      await root.fail("RESTORE DATABASE b FROM STORAGE 'vault' 'tuesday'", undefined, /There is no backup in/);
+        `BACKUP DATABASE b TO '${address.replace('vault', 'elsewhere')}'`, undefined, /no storage is registered for/);
+      await root.fail("RESTORE DATABASE b FROM STORAGE 'vault' 'tuesday'", undefined, /there is no backup in/);
       await root.ok('DELETE FROM b.t WHERE id > 0');
       await run(`RESTORE DATABASE b FROM '${address}'`);
       assert.equal(await root.value('SELECT count(*) FROM b.t'), '2');
@@ -116,7 +116,7 @@ for (const [type, start] of Object.entries(kinds)) {
     // Schedules use every kind of storage through the same interface.
     const testSchedule = type === 'gcs' ? it : longTest;
 
-    testSchedule('takes backups on a schedule, and keeps the newest', async () => {
+    testSchedule('stores scheduled backups, and keeps only the newest', async () => {
       const root = server.root();
       await root.ok(create('vault', store));
       await root.message("CREATE BACKUP SCHEDULE often TO STORAGE 'vault' 'all' EVERY '1 second' KEEP 1");
@@ -137,7 +137,7 @@ for (const [type, start] of Object.entries(kinds)) {
       await root.all('DROP BACKUP SCHEDULE often; DROP STORAGE vault');
     });
 
-    testSchedule('takes the log between backups, too', async () => {
+    testSchedule('stores the log between backups for point-in-time restores', async () => {
       const root = server.root();
       await root.ok(create('vault', store));
       await root.all("CREATE NAMESPACE w; CREATE TABLE w.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED'); " +
@@ -172,9 +172,9 @@ for (const [type, start] of Object.entries(kinds)) {
       const wrong = await root.sql(create('bad', store, store.wrong));
       assert.match(wrong.error?.message ?? '', /Storage connectivity check failed/);
       const nowhere = await root.sql(create('bad', { ...store, bucket: 'no-such-bucket' }));
-      assert.match(nowhere.error?.message ?? '', /make the bucket first/);
+      assert.match(nowhere.error?.message ?? '', /Create the bucket first/);
       const misspelt = await root.sql(create('bad', { ...store, config: { ...store.config, endpiont: 'https://x' } }));
-      assert.match(misspelt.error?.message ?? '', /CONFIG has no "endpiont"/);
+      assert.match(misspelt.error?.message ?? '', /CONFIG has an unknown key "endpiont"/);
       assert.equal((await root.rows("SELECT * FROM system.storages WHERE storage_id = 'bad'")).length, 0);
     });
   });
@@ -205,7 +205,7 @@ describe('storages', () => {
     const root = second.root();
     const row = await check(root, 'cold');
     assert.equal(row.status, 'unreachable');
-    assert.match(String(row.error), /encrypted with another secret/);
+    assert.match(String(row.error), /were not encrypted with the current storage\.credentials_secret/);
     await root.ok(`ALTER STORAGE cold SET CREDENTIALS ${quote(store.credentials)}`);
     assert.equal((await check(root, 'cold')).status, 'healthy');
 

@@ -137,7 +137,7 @@ test('an index is rebuilt when most of its rows have been deleted', async () => 
     await eventually(async () => assert.equal(await looked('x.old', 'nothing'), 0));
     assert.equal((await root.rows(`SELECT id FROM x.old WHERE body @@ 'word'`)).length, 6000);
   }
-  assert.match(server.log(), /most rows of text index \w+ of x\.old are gone/);
+  assert.match(server.log(), /rebuilding text index \w+ of table "x\.old" because most of its rows were deleted/);
 });
 
 test('archived rows are found until they are deleted or updated', async () => {
@@ -210,7 +210,7 @@ test('searches still work after the index is dropped', async () => {
 test('invalid text indexes are rejected', async () => {
   const root = server.root();
   await root.fail('CREATE UNIQUE INDEX u ON x.t USING text (body)', undefined, /UNIQUE text index/);
-  await root.fail('CREATE INDEX u ON x.t USING text (id)', undefined, /no TEXT/);
+  await root.fail('CREATE INDEX u ON x.t USING text (id)', undefined, /requires a TEXT column/);
   await root.fail(`CREATE INDEX u ON x.t USING text (body) WITH (language = 'klingon')`, undefined, /klingon/);
   await root.fail('CREATE INDEX u ON x.t USING text (body) WITH (stemmer = 1)', undefined, /language/);
 });

@@ -151,7 +151,7 @@ async function check(): Promise<void> {
   for (const user of users) {
     (await user.rows('SELECT id, v FROM c.own')).forEach(([id, v]) => rows.set(`${user.user} ${id}`, v as number));
   }
-  assert.deepEqual([...told].sort(), [...rows].sort(), 'the messages tell what the tables have');
+  assert.deepEqual([...told].sort(), [...rows].sort(), 'replaying the messages gives the rows of the tables');
   const short = await root.objects('CONSUME FROM c.short FROM EARLIEST LIMIT 1000');
   short.forEach((m, i) => assert.equal(Number(m.offset), Number(short[0].offset) + i, 'CLEAR leaves no gap'));
 }
@@ -193,8 +193,8 @@ test(`topic messages stay consistent across ${kills} crashes`, { timeout: 900_00
   }
   const answers = (await root.rows('SELECT part, place FROM c.answers')).map(([p, o]) => `${p}:${o}`);
   const messages = next.reduce((a, b) => a + b);
-  assert.equal(new Set(answers).size, answers.length, 'a message with two answers');
-  assert.equal(answers.length, messages, 'each message has an answer');
+  assert.equal(new Set(answers).size, answers.length, 'no message has two replies');
+  assert.equal(answers.length, messages, 'each message has a reply');
   console.log(`${messages} messages, ${kills} kills`);
   assert.ok(messages > 20 * kills);
 });

@@ -102,7 +102,7 @@ test("erasing a user removes the user's messages", async () => {
   assert.ok((await all()).some((m) => m.user_id === 'eve'));
   await root.ok("DROP USER 'eve'");
   await root.ok("RESTORE USER 'eve'");
-  assert.ok((await all()).some((m) => m.user_id === 'eve'), 'a user who comes back has all that was there');
+  assert.ok((await all()).some((m) => m.user_id === 'eve'), 'a restored user keeps all messages');
   await root.ok("DROP USER 'eve' IMMEDIATELY");
   await eventually(async () => assert.ok(!(await all()).some((m) => m.user_id === 'eve')), 30_000);
 });
@@ -116,7 +116,7 @@ test('a restored table remains a source of the topics of the table that it repla
   await run("BACKUP DATABASE s TO 'backups/s'");
   await changes('DELETE FROM s.pool WHERE id = 50', 'delete pool 50 1');
   await run("RESTORE DATABASE s FROM 'backups/s'");
-  assert.deepEqual(await fresh(), [], 'restored rows are no changes');
+  assert.deepEqual(await fresh(), [], 'restored rows are not published');
   await changes('UPDATE s.pool SET v = 2 WHERE id = 50', 'update pool 50 2');
   await changes('INSERT INTO s.own VALUES (50, 1)', 'insert own 50 1');
   await server.restart();
@@ -124,7 +124,7 @@ test('a restored table remains a source of the topics of the table that it repla
   await root.ok('DROP TOPIC s.log');
   await run("RESTORE DATABASE s FROM 'backups/s'");
   next.fill(0);
-  assert.deepEqual(await fresh(), [], 'a topic that is made anew is empty');
+  assert.deepEqual(await fresh(), [], 'a recreated topic is empty');
   await changes('INSERT INTO s.own VALUES (52, 1); UPDATE s.pool SET v = 5 WHERE id = 50', 'insert own 52 1',
     'update pool 50 5');
 });

@@ -27,7 +27,7 @@ test('walkthrough: a worker replies to a message', async () => {
   await root.message(
     "ALTER TOPIC chat.message_events ADD SOURCE chat.messages ON INSERT WITH (payload = 'full')");
   const consume = "CONSUME FROM chat.message_events GROUP 'chat-worker-1' FROM LATEST LIMIT 50";
-  assert.deepEqual(await root.objects(consume), [], 'the first poll fixes the position');
+  assert.deepEqual(await root.objects(consume), [], "the first poll sets the group's position");
   await root.message("CREATE USER 'ann' WITH PASSWORD 'Secret123!x' ROLE 'user'");
   await root.message("CREATE USER 'service_bot' WITH PASSWORD 'Secret123!x' ROLE 'user'");
   await root.ok(`EXECUTE AS USER 'ann' (INSERT INTO chat.messages (conversation_id, role_id, content)
@@ -63,12 +63,12 @@ test('a reply and its acknowledgment are committed together', async () => {
       ACK chat.tasks GROUP 'g' CONSUMER '${who}' OFFSET ${offset}; COMMIT`);
   assert.equal((await answer('a', 0, 1)).http, 200);
   const stolen = await answer('a', 1, 2);
-  assert.deepEqual([stolen.http, stolen.error!.sqlstate], [400, '55P03'], 'b holds this one');
+  assert.deepEqual([stolen.http, stolen.error!.sqlstate], [400, '55P03'], 'consumer b holds this message');
   assert.equal((await answer('b', 2, 3)).error!.sqlstate, '55P03', 'not handed out yet');
   const rows = await root.objects("EXECUTE AS USER 'ann' (SELECT id FROM chat.messages WHERE id < 10)");
   assert.deepEqual(rows, [{ id: '1' }]);
   const many = await Promise.all(Array.from({ length: 20 }, (_, i) => answer('b', 1, 2 + i)));
-  assert.equal(many.filter((reply) => reply.http === 200).length, 1, 'a message leads to one answer');
+  assert.equal(many.filter((reply) => reply.http === 200).length, 1, 'a message gets only one reply');
   const late = many.find((reply) => reply.http !== 200)!.error!;
   assert.match(late.message, /offset 1 is acknowledged already/);
   assert.equal(late.sqlstate, '55000');
@@ -87,13 +87,14 @@ test('invalid topic statements return specific errors', async () => {
     'ALTER TOPIC chat.tasks ADD SOURCE chat.nothing ON INSERT': 'Table not found: chat.nothing',
     'ALTER TOPIC chat.tasks ADD SOURCE chat.messages ON INSERT WHERE colour = 1': 'column "colour" does not exist',
     "ALTER TOPIC chat.tasks ADD SOURCE chat.messages ON INSERT WITH (payload = 'all')":
-      "payload is 'key', 'full' or 'diff', not 'all'",
+      `payload must be 'key', 'full' or 'diff', not "all"`,
     "CONSUME FROM chat.gone GROUP 'g'": "Topic 'chat.gone' does not exist",
-    "ACK chat.tasks GROUP 'stranger' UPTO OFFSET 3": "Group 'stranger' has consumed nothing yet",
+    "ACK chat.tasks GROUP 'stranger' UPTO OFFSET 3": 'group "stranger" has not consumed any messages yet',
     "ACK chat.tasks GROUP 'g' OFFSET 99": 'offset 99 was not handed out yet',
     "BEGIN; CONSUME FROM chat.tasks GROUP 'g'; COMMIT": 'CONSUME is not allowed inside a transaction',
-    "ALTER TOPIC chat.tasks SET GROUP 'g' OFFSET 99": "Partition 0 of topic 'chat.tasks' ends at offset 2, before 99",
-    [`CONSUME FROM chat.tasks GROUP '${'g'.repeat(10_000)}'`]: 'The name of a group has at most 128 bytes',
+    "ALTER TOPIC chat.tasks SET GROUP 'g' OFFSET 99":
+      'partition 0 of topic "chat.tasks" ends at offset 2, before offset 99',
+    [`CONSUME FROM chat.tasks GROUP '${'g'.repeat(10_000)}'`]: 'a group name must be at most 128 bytes long',
   };
   for (const [sql, message] of Object.entries(wrong)) {
     const reply = await root.sql(sql);
@@ -198,7 +199,7 @@ test('an HTTP consumer waits for the commit that publishes a message', async () 
   const acked = { success: true, acknowledged_offset: 0 };
   const ack = { topic_id: 'chat.http', group_id: 'h', partition_id: 0, upto_offset: 0 };
   assert.deepEqual((await call('ack', ack)).body, acked);
-  assert.deepEqual((await call('ack', ack)).body, acked, 'sent again');
+  assert.deepEqual((await call('ack', ack)).body, acked, 'a repeated ack succeeds');
   assert.deepEqual((await call('publish', { topic_id: 'chat.http', key: 'k', value: 'hi' })).body,
     { partition_id: 0, offset: 1 });
 });
@@ -247,13 +248,13 @@ test('UPTO acknowledges all messages that a consumer holds, and reports when the
   const ack = "ACK chat.halves GROUP 'g' CONSUMER 'b' UPTO OFFSET 50";
   const row = (partition: number, committed_offset: string) =>
     ({ topic: 'chat.halves', group_id: 'g', partition, committed_offset });
-  assert.deepEqual(await root.objects(ack), [row(1, '1')], 'a still works on the first one of partition 0');
+  assert.deepEqual(await root.objects(ack), [row(1, '1')], 'consumer a still holds the first message of partition 0');
   assert.deepEqual(await root.value("SELECT sum(lag) FROM system.topic_groups WHERE topic_id = 'chat.halves'"), '1');
   assert.equal(await root.message(ack),
     'Nothing was acknowledged: this consumer holds no message up to offset 50');
   const body = { topic_id: 'chat.halves', group_id: 'g', consumer_id: 'a', upto_offset: 50 };
   assert.deepEqual((await call('ack', body)).body, { success: true, acknowledged_offset: 1 });
-  assert.deepEqual(await root.objects(ack), [row(0, '1'), row(1, '1')], 'all of it is done');
+  assert.deepEqual(await root.objects(ack), [row(0, '1'), row(1, '1')], 'all messages are acknowledged');
 });
 
 test('consumers of different accounts are distinct, even with the same name', async () => {
@@ -301,9 +302,9 @@ test('a consumer that keeps renewing a lease keeps the message, even across a re
     await server.restart();
   } while (!(await keep()));
   await server.restart();
-  assert.deepEqual((await call('ack', { ...who, offset: 1 })).status, 200, 'its work was not in vain');
+  assert.deepEqual((await call('ack', { ...who, offset: 1 })).status, 200, 'the ack is accepted');
   assert.equal((await call('consume', { ...other, limit: 1 })).body.messages[0].offset, 0);
-  assert.deepEqual(await renew(), { ...none, lost: held.slice(0, 2) }, 'what others have, or is done');
+  assert.deepEqual(await renew(), { ...none, lost: held.slice(0, 2) }, 'held by another consumer, or acknowledged');
   assert.equal((await call('renew', { ...who, messages: [{ partition_id: 5, offset: 0 }] })).status, 404);
   assert.equal((await call('ack', { ...who, offset: 3 })).status, 404, 'not handed out yet');
 });
@@ -350,7 +351,7 @@ test('diff payloads show each update, and large messages are split across respon
   const diffs = await root.objects("CONSUME FROM chat.diff GROUP 'g' FROM EARLIEST");
   assert.deepEqual(diffs.map((m) => JSON.parse(m.payload as string)._changes),
     [{ v: { old: 1, new: 2 } }, { v: { old: 2, new: 3 } }]);
-  await root.fail('ALTER TABLE chat.t DROP COLUMN v', undefined, /used by a source of topic 'chat.diff'/);
+  await root.fail('ALTER TABLE chat.t DROP COLUMN v', undefined, /used by a source of topic "chat.diff"/);
   const large = 'x'.repeat(500_000);
   for (let i = 0; i < 30; i++) {
     await root.ok('PUBLISH TO chat.diff VALUE $1', [large]);
@@ -358,7 +359,7 @@ test('diff payloads show each update, and large messages are split across respon
   const seen = new Set<number>();
   while (seen.size < 30) {
     const { messages } = (await call('consume', { topic_id: 'chat.diff', group_id: 'g', limit: 100 })).body;
-    assert.ok(messages.length > 0, `${seen.size} of 30: none is left out because others did not fit`);
+    assert.ok(messages.length > 0, `${seen.size} of 30: no message is skipped because others did not fit`);
     for (const m of messages) {
       assert.equal(m.delivery_count, 1);
       seen.add(m.offset);
@@ -405,7 +406,7 @@ test('DROP SOURCE removes one operation, or all operations of the table', async 
 });
 
 test('a topic with an invalid option is not created', async () => {
-  await root.fail('CREATE TOPIC chat.invalid WITH (colour = 1)', undefined, /no option 'colour'/);
+  await root.fail('CREATE TOPIC chat.invalid WITH (colour = 1)', undefined, /unknown topic option "colour"/);
   await root.fail('CREATE TOPIC chat.invalid WITH (visibility_timeout_seconds = 86401)', undefined, /from 1 to 86400/);
   assert.match(await root.message('DROP TOPIC IF EXISTS chat.invalid'), /does not exist/);
 });

@@ -72,6 +72,6 @@ test('a consumer that loses its role while waiting receives no more messages', a
     await eventually(() => assert.ok(socket.closed ?? socket.messages.some((m) => m.type === 'error')));
     assert.ok(socket.messages.every((m) => m.type !== 'topic_messages'));
     socket.drop();
-    assert.equal((await consume(root, name)).messages?.length, 1, 'others of the group get it at once');
+    assert.equal((await consume(root, name)).messages?.length, 1, 'other consumers receive it immediately');
   }
 });

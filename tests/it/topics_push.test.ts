@@ -71,10 +71,10 @@ test("two workers of a group share the messages, and a killed worker's messages 
   }
   const all = () => workers.flatMap((w) => w.got.map(text));
   await eventually(() => assert.equal(all().length, 50));
-  assert.deepEqual(all().sort(), [...values].sort(), 'each message once');
+  assert.deepEqual(all().sort(), [...values].sort(), 'each message is delivered once');
   const [dead, alive] = workers;
   const lost = dead.got.map(text);
-  assert.ok(lost.length >= 20, 'the other one may hold 30');
+  assert.ok(lost.length >= 20, 'the other worker holds at most 30');
   dead.socket.drop();
   for (const m of [...alive.got]) {
     await alive.ack(m, { offset: m.offset });

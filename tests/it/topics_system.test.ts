@@ -47,7 +47,7 @@ test("system.topic_groups shows each group's lag, consumers and oldest unacknowl
   assert.ok(Number(age) >= 0 && Number(age) < 60 + (Date.now() - begun) / 1000, String(age));
   await server.restart();
   const later = (await groups())[0]!;
-  assert.deepEqual([later.lag, later.in_flight].map(Number), [30 - acked, 0], 'leases are forgotten, the rest is not');
+  assert.deepEqual([later.lag, later.in_flight].map(Number), [30 - acked, 0], 'only the leases are lost');
 });
 
 test('listing topics requires the service role, and system.topic_groups an administrator', async () => {
@@ -93,7 +93,7 @@ test("kalam runs the documented statements of a worker", async () => {
     );
     ACK chat.message_events GROUP 'chat-worker-1' UPTO OFFSET 50;`));
   assert.equal(code, 0, out);
-  assert.equal(out.match(/Can you check my invoice\?/g)?.length, 1, `what came after the first look: ${out}`);
+  assert.equal(out.match(/Can you check my invoice\?/g)?.length, 1, `printed only once: ${out}`);
   assert.match(out, /committed_offset/);
 });
 
@@ -138,7 +138,7 @@ test('an HTTP client can read without a group, and wait for new messages', async
     (await (await root.post('/v1/api/topics/consume', { topic_id: 'app.looked', partition_id: 0, ...more })).json()) as
       { messages: { offset: number }[]; next_offset: number };
   for (let i = 0; i < 2; i++) {
-    assert.deepEqual((await look({ start: 'Earliest' })).messages.map((m) => m.offset), [0], 'nobody holds it');
+    assert.deepEqual((await look({ start: 'Earliest' })).messages.map((m) => m.offset), [0], 'it is not leased');
   }
   const waiting = look({ start: 'Latest', timeout_seconds: 15 });
   const publishing = setInterval(() => void root.ok("PUBLISH TO app.looked VALUE 'new'"), 50);
@@ -165,7 +165,7 @@ test('CONSUME without a group returns all partitions in timestamp order', async 
   assert.deepEqual((await page('FROM EARLIEST')).sort(), [...values].sort());
   const all = await times('FROM EARLIEST');
   assert.deepEqual(all, [...all].sort((a, b) => a - b));
-  assert.deepEqual((await page('')).sort(), [...values].sort(), 'the newest, when nothing is said');
+  assert.deepEqual((await page('')).sort(), [...values].sort(), 'the newest messages by default');
   assert.deepEqual(await times('LIMIT 7'), all.slice(13));
   assert.deepEqual((await page(`FROM TIMESTAMP '${middle}'`)).sort(), values.slice(10).sort());
   const one = await root.objects('CONSUME FROM app.pages PARTITION 2 FROM 1 LIMIT 2');

@@ -251,7 +251,7 @@ test('after kill -9, a transaction is in both tables or in neither', async () =>
     const pool = new Set((await root.rows('SELECT id FROM t.pool')).map((r) => Number(r[0])));
     assert.deepEqual([...own].sort(), [...pool].sort());
     for (const id of acked) {
-      assert.ok(own.has(id), `acknowledged transaction ${id} is gone`);
+      assert.ok(own.has(id), `acknowledged transaction ${id} was lost`);
     }
   }
   assert.ok(acked.size > 100, `only ${acked.size}`);

@@ -193,7 +193,7 @@ describe('round trips', () => {
         try {
           await root.fail(`INSERT INTO ${table} VALUES (1000, ${literal})`, ['SQL_EXECUTION_ERROR', 'INVALID_SQL']);
         } catch (e) {
-          faults.push(`${literal} must be refused: ${(e as Error).message.slice(0, 300)}`);
+          faults.push(`${literal} must be rejected: ${(e as Error).message.slice(0, 300)}`);
           await root.sql(`DELETE FROM ${table} WHERE id = 1000`);
         }
       }
@@ -271,7 +271,7 @@ describe('names and declarations', () => {
     assert.match(a.l as string, /^[0-9A-HJKMNP-TV-Z]{26}$/);
     assert.notEqual(a.l, b.l);
     assert.deepEqual([a.w, a.i, a.t, a.b], ['root', 7, "a'b", false]);
-    assert.equal(a.n, b.n, 'one moment for a statement');
+    assert.equal(a.n, b.n, 'one timestamp per statement');
     await root.message("INSERT INTO ty.d (id, i, t) VALUES (1, DEFAULT, NULL)");
     assert.deepEqual(await root.rows('SELECT i, t FROM ty.d WHERE id = 1'), [[7, null]]);
   });

@@ -109,6 +109,6 @@ test('server.ui_path serves a directory, and server.ui = false disables the cons
   const off = await Server.start({ config: { 'server.ui': false } });
   const { status, body } = await get('/ui/', {}, { of: off });
   assert.equal(status, 404);
-  assert.match(body.toString(), /turned off/);
+  assert.match(body.toString(), /is disabled/);
   await off.stop();
 });

@@ -24,7 +24,7 @@ before(async () => {
 });
 after(async () => await Promise.all(servers.map((s) => s.stop())));
 
-const notFound = ['SQL_EXECUTION_ERROR', /Change \d+ not found/] as const;
+const notFound = ['SQL_EXECUTION_ERROR', /change \d+ not found/] as const;
 let made = 0;
 async function table(columns = 'id INT PRIMARY KEY, v TEXT', options = "TYPE = 'USER', HISTORY = '1 day'") {
   const name = `u.t${++made}`;
@@ -66,7 +66,7 @@ describe('undoing one change', () => {
     await socket.close();
     const undoneBy = () => ann.value('SELECT undone_by FROM system.changes WHERE change_id = $1', [id]);
     assert.equal(await undoneBy(), undone);
-    assert.deepEqual(await undo(ann, id), [1, 2, 3].map((n) => `${n} skipped: it is as before already`));
+    assert.deepEqual(await undo(ann, id), [1, 2, 3].map((n) => `${n} skipped: the row already has its earlier values`));
     assert.deepEqual(await undo(ann, undone), ['3 returned', '1 restored', '2 removed']);
     assert.deepEqual([await rows(ann, t), await undoneBy()], ['1 x, 3 c', null]);
   });
@@ -76,7 +76,7 @@ describe('undoing one change', () => {
     const id = await write(agent, `INSERT INTO ${t} VALUES (1, 'a'), (2, 'a'), (3, 'a')`);
     await ann.all(`UPDATE ${t} SET v = 'mine' WHERE id = 1; DELETE FROM ${t} WHERE id = 2`);
     assert.deepEqual(await undo(ann, id),
-      ['1 skipped: it was changed since', '2 skipped: it is as before already', '3 removed']);
+      ['1 skipped: the row has since been changed', '2 skipped: the row already has its earlier values', '3 removed']);
     assert.equal(await rows(ann, t), '1 mine');
   });
 
@@ -89,7 +89,7 @@ describe('undoing one change', () => {
         const id = ids.pop()!;
         await flush(root, t);
         await undo(ann, id);
-        assert.match((await undo(ann, id)).join(), /^. skipped: it is as before already$/);
+        assert.match((await undo(ann, id)).join(), /^. skipped: the row already has its earlier values$/);
         assert.equal(await rows(ann, t), expected);
       }
     });
@@ -169,10 +169,10 @@ describe('constraints', () => {
       ['1 returned', '10 returned']);
     await ann.ok(`INSERT INTO ${items} VALUES (21, 2)`);
     assert.match((await undo(ann, inserted)).join(),
-      /^1 removed,2 skipped: rows of u.t\d+ still reference it .*,10 removed,20 removed$/);
+      /^1 removed,2 skipped: rows of u.t\d+ still reference this row .*,10 removed,20 removed$/);
     const deleted = await change(ann, `DELETE FROM ${items} WHERE TRUE`);
     await ann.ok(`DELETE FROM ${lists} WHERE TRUE`);
-    assert.match((await undo(ann, deleted)).join(), /^21 skipped: the row of u.t\d+ that it references is gone/);
+    assert.match((await undo(ann, deleted)).join(), /^21 skipped: the referenced row of u.t\d+ no longer exists/);
   });
 
   test('applies the current constraints and columns', async () => {
@@ -197,7 +197,7 @@ describe('constraints', () => {
     await root.ok(`ALTER TABLE ${t} ALTER COLUMN v TYPE BIGINT USING v * 100`);
     await write(agent, `DELETE FROM ${t} WHERE id = 2`);
     assert.deepEqual(await undo(ann, `ALL BY TOKEN '${agent.id}'`),
-      ['2 returned', '- skipped: 1 row(s): ALTER TABLE has written all rows anew since']);
+      ['2 returned', '- skipped: 1 row(s): ALTER TABLE has since rewritten all rows']);
     assert.equal(await rows(ann, t), '2 700');
   });
 
@@ -237,7 +237,8 @@ describe('permissions', () => {
     assert.deepEqual((await ann.rows(`SHOW CHANGE ${id}`)).map((r) => r[1]), ['{"id":9}', '{"id":1}', '{"id":2}']);
     assert.deepEqual(await undo(ann, id), ['9 removed', '1 removed',
       "2 skipped: the table's policies do not allow this DELETE", "- skipped: the table's policies hide the row"]);
-    assert.deepEqual(await undo(root, id), ['1 skipped: it is as before already', '2 removed', '3 removed']);
+    assert.deepEqual(await undo(root, id),
+      ['1 skipped: the row already has its earlier values', '2 removed', '3 removed']);
   });
 
   test('a table that has since been closed to users reveals nothing', async () => {
@@ -273,9 +274,10 @@ describe('UNDO ALL BY TOKEN', () => {
     await ann.ok(`UPDATE ${t} SET v = 'between' WHERE id = 2`);
     await write(agent, `UPDATE ${t} SET v = 'c' WHERE TRUE`, `DELETE FROM ${t} WHERE id = 4`);
     await ann.all(`UPDATE ${t} SET v = 'later' WHERE id = 3; DROP TOKEN 'tidy'`);
-    await bob.fail(`UNDO ALL BY TOKEN '${agent.id}'`, undefined, /User 'bob' has no token/);
+    await bob.fail(`UNDO ALL BY TOKEN '${agent.id}'`, undefined, /user "bob" has no token/);
     assert.deepEqual(await undo(ann, "ALL BY TOKEN 'tidy'"), ['1 restored',
-      '2 restored: back to an edit by somebody else; earlier changes stay', '3 skipped: it was changed since']);
+      '2 restored: reverted only to an intervening edit; earlier changes are kept',
+      '3 skipped: the row has since been changed']);
     assert.equal(await rows(ann, t), '1 a, 2 between, 3 later');
     await ann.ok(`UPDATE ${t} SET v = 'c' WHERE id = 1`);
     assert.deepEqual(await undo(ann, `ALL BY TOKEN '${agent.id}'`), []);
@@ -306,7 +308,7 @@ describe('the UNDO statement', () => {
     await ann.fail('UNDO 0', 'INVALID_SQL', /change_id must be a number/);
     await ann.ok("CREATE TOKEN 'idle'");
     assert.deepEqual(await undo(ann, "ALL BY TOKEN 'idle'"), []);
-    await ann.fail("UNDO ALL BY TOKEN 'idel'", undefined, /has no token 'idel'/);
+    await ann.fail("UNDO ALL BY TOKEN 'idel'", undefined, /has no token "idel"/);
     assert.match((await root.fail("UNDO ALL BY TOKEN 'idle'", undefined, /has no token/)).hint!, /EXECUTE AS USER/);
     await ann.fail("UNDO ALL BY TOKEN ''", 'INVALID_INPUT', /cannot be empty/);
     assert.match((await ann.fail('UNDO 5', ...notFound)).hint!, /system\.changes/);

@@ -71,7 +71,7 @@ class Model {
       assert.equal(got.length, want.length);
       got.forEach(([id, d], at) => {
         const row = this.rows.get(Number(id));
-        assert.ok(row && keeps(row, Number(id)), `row ${id} is there and meets the condition`);
+        assert.ok(row && keeps(row, Number(id)), `row ${id} exists and meets the condition`);
         assert.ok(Math.abs(Number(d) - cosine(row.v, q)) < 1e-5);
         assert.ok(at === 0 || Number(got[at - 1]![1]) <= Number(d));
       });
@@ -92,7 +92,7 @@ class Model {
   async finds(): Promise<void> {
     assert.ok(await this.recall() >= 0.95);
     assert.ok(await this.recall('WHERE kind = 2', (r) => r.kind === 2) >= 0.95);
-    assert.equal(await this.recall('WHERE id < 60', (_, id) => id < 60), 1, 'few rows pass: all are looked at');
+    assert.equal(await this.recall('WHERE id < 60', (_, id) => id < 60), 1, 'a selective filter gives exact results');
   }
 }
 

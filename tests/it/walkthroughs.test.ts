@@ -82,7 +82,7 @@ describe('A: chat with AI', { concurrency: false }, () => {
       assert.match(row[0] as string, /^\d{18,19}$/);
       isRecent(row[3]);
     }
-    assert.ok(BigInt(result.rows![0][0] as string) < BigInt(result.rows![1][0] as string), 'ids rise');
+    assert.ok(BigInt(result.rows![0][0] as string) < BigInt(result.rows![1][0] as string), 'ids increase');
   });
 
   test('subscriptions deliver the last rows, then each change', async () => {

@@ -71,7 +71,7 @@ describe('authentication', () => {
       protocol: { serialization: 'json', compression: 'gzip' }
     });
     await eventually(
-      () => assert.equal(raw.messages().filter((x) => x.type === 'auth_success').length, 2, 'again is echoed'));
+      () => assert.equal(raw.messages().filter((x) => x.type === 'auth_success').length, 2, 'confirmed again'));
     raw.end();
   });
   test('an authenticate message works with and without protocol options', async () => {
@@ -119,7 +119,7 @@ describe('authentication', () => {
       const raw = await Raw.open(s.port);
       raw.json({ type: 'ping' });
       await raw.closes([1008], 5000);
-      assert.ok(Date.now() - started >= 900, 'not at once');
+      assert.ok(Date.now() - started >= 900, 'not before the timeout');
       assert.ok(raw.messages().some((m) => m.type === 'auth_error'));
     } finally {
       await s.stop();
@@ -217,7 +217,7 @@ describe('frames', () => {
       r.json({ type: 'subscribe', subscription });
       await eventually(
         () => assert.ok(r.frames.some((f) => f.op === close) || r.messages().some((m) => m.type === 'error'),
-          `refused: ${JSON.stringify(subscription)}`));
+          `rejected: ${JSON.stringify(subscription)}`));
       r.end();
     }
     await root.ok('SELECT 1');
@@ -248,7 +248,7 @@ describe('frames', () => {
     }
     assert.equal(raw.messages().length, before);
     assert.equal(raw.ended || raw.frames.some((f) => f.op === close), false);
-    assert.ok(quiet.frames.some((f) => f.op === ping), 'the server pings who is silent');
+    assert.ok(quiet.frames.some((f) => f.op === ping), 'the server pings a silent client');
     await works(raw);
     raw.end();
     await quiet.closes([1000], 4000);

@@ -62,7 +62,7 @@ test('a table with 1,000 columns scrolls about as smoothly as one with three', a
   await cell(page, '1').first().waitFor();
   await page.keyboard.type('2');
   await page.keyboard.press('Enter');
-  await page.getByText('1 row to write').waitFor();
+  await page.getByText('1 row to save').waitFor();
   await cell(page, '-12').waitFor();
   check();
 });

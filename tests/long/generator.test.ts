@@ -76,6 +76,6 @@ test('no statement crashes the server or delays another user', { timeout: RUN_MS
   const [median, p99, longest] = [0.5, 0.99, 1].map((share) => sorted[Math.ceil(share * sorted.length) - 1].toFixed(1));
   console.log(`${sent} statements, ${succeeded} without an error; ${sorted.length} INSERTs of the second user: ` +
     `median ${median} ms, p99 ${p99} ms, longest ${longest} ms`);
-  assert.ok(succeeded > sent / 10, 'too few statements get as far as execution');
+  assert.ok(succeeded > sent / 10, 'too few statements reached execution');
   assert.ok(isSanitized || Number(p99) < 50, `p99 is ${p99} ms`);
 });

@@ -54,7 +54,7 @@ test('a live query with an expensive filter does not delay another user', async 
     `INSERT INTO n.texts (text) VALUES ('${'a'.repeat(800)}')`,
     `INSERT INTO n.texts (text) VALUES ('${'a'.repeat(20000)}')`
   ]));
-  await socket.find((m) => m.subscription_id === 'b' && /takes too long/.test(JSON.stringify(m)));
+  await socket.find((m) => m.subscription_id === 'b' && /is too expensive to evaluate/.test(JSON.stringify(m)));
   await socket.close();
 });
 
@@ -75,7 +75,7 @@ test('hundreds of live queries with filters just below the cost limit do not del
   });
   await socket.find((m) => m.subscription_id === 's0' && JSON.stringify(m).includes('"id":-1'));
   const metrics = await fetch(`${all.server.url}/metrics`);
-  assert.match(await metrics.text(), /live_catch_ups_total [1-9]/, 'the writer has tested all filters itself');
+  assert.match(await metrics.text(), /live_catch_ups_total [1-9]/, 'the writer thread evaluated all filters itself');
   await socket.close();
 });
 
@@ -152,17 +152,17 @@ test('more expensive SELECTs than threads do not delay another user', async () =
       await sleep(10); // think time between queries
     }
     const middle = joins.sort((a, b) => a - b)[joins.length >> 1];
-    assert.ok(middle < 1000, `joins of somebody else take ${middle} ms`);
+    assert.ok(middle < 1000, `another user's joins take ${middle} ms`);
     await Promise.all(asked); // All of them time out, because time in the queue counts toward the timeout.
   });
 });
 
 test('large responses that are never read do not delay another user', async () => {
-  await all.beside('unread answers', async () => {
+  await all.beside('unread responses', async () => {
     const asked = await Promise.all(Array.from(
       { length: 24 }, () => askWithoutReading(all.bad, "SELECT repeat('x', 500000) FROM generate_series(1, 120)")));
     asked.forEach((a) => a.socket.destroy());
-    assert.ok(asked.some((a) => a.status === 200), 'his share is his');
+    assert.ok(asked.some((a) => a.status === 200), "requests within the user's share of memory must succeed");
   });
 });
 

@@ -306,7 +306,7 @@ int sim_try_cases(void) {
         kl_fault_set(spec);
         unsigned without = count_faults(i);
         kl_fault_set(NULL);
-        fprintf(stderr, "%s: %u of %d go wrong, %u without it\n", cases[i].rule, with, SEEDS, without);
+        fprintf(stderr, "%s: %u of %d runs fail with the rule, %u without it\n", cases[i].rule, with, SEEDS, without);
         wrong |= with > 0 || without == 0;
     }
     return wrong;

@@ -44,7 +44,8 @@ void sim_check_commit(struct sim *s, unsigned node, const struct kl__entry *e) {
         check_voters(s, e);
     }
     if (at.index != n->applied + 1) {
-        sim_found(s, "order", "member %u gets %" PRIu64 " after %" PRIu64, node, at.index, n->applied);
+        sim_found(
+            s, "order", "member %u committed entry %" PRIu64 " directly after %" PRIu64, node, at.index, n->applied);
         return;
     }
     n->applied = at.index;
@@ -54,7 +55,8 @@ void sim_check_commit(struct sim *s, unsigned node, const struct kl__entry *e) {
         KL_GROW(s->truth, s->truth_cap, at.index);
         s->truth[s->n_truth++] = t;
         if (t.value && t.seq <= s->cursor) {
-            sim_found(s, "cursor", "entry %" PRIu64 " lies below a cursor that was taken before it", at.index);
+            sim_found(s, "cursor",
+                "entry %" PRIu64 " has a sequence number at or below a cursor that an earlier read returned", at.index);
         }
     } else if (s->truth[at.index - 1].term != t.term || s->truth[at.index - 1].value != t.value) {
         sim_found(s, "difference",
@@ -81,7 +83,8 @@ void sim_check_leader(struct sim *s, unsigned node) {
     }
     uint64_t *leader = &s->leaders[state.term];
     if (*leader && *leader != node + 1) {
-        sim_found(s, "leaders", "members %" PRIu64 " and %u both lead in term %" PRIu64, *leader - 1, node, state.term);
+        sim_found(s, "leaders", "members %" PRIu64 " and %u are both leaders in term %" PRIu64, *leader - 1, node,
+            state.term);
     }
     *leader = node + 1;
 }
@@ -97,7 +100,7 @@ void sim_check_reads(struct sim *s) {
             continue;
         }
         if (sim_clock_ms(s, n) < kl__core_lease_ms(n->core) && n->applied < s->acknowledged) {
-            sim_found(s, "lease", "member %u answers reads as of %" PRIu64 ", and %" PRIu64 " is acknowledged", i,
+            sim_found(s, "lease", "member %u serves reads at index %" PRIu64 ", but %" PRIu64 " is acknowledged", i,
                 n->applied, s->acknowledged);
         }
         if (n->read.term == leads && kl__core_heard_ms(n->core) > n->read.came_ms) {

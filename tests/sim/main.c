@@ -187,8 +187,7 @@ static int try_rules(void) {
         while (!run(runs + 1, &s, false) && runs < RULE_RUNS) {
             runs++;
         }
-        fprintf(
-            stderr, "without %s: %s after %" PRIu64 " runs\n", rules[i], s.fault ? s.fault : "nothing is wrong", runs);
+        fprintf(stderr, "without %s: %s after %" PRIu64 " runs\n", rules[i], s.fault ? s.fault : "no violation", runs);
         missed |= !s.fault;
     }
     kl_fault_set(NULL);

@@ -28,7 +28,7 @@ static void end_read(struct kl_loop *loop, struct kl_task *t) {
     struct sim *s = r->at->sim;
     const struct sim_node *n = &s->nodes[r->at->node];
     if (r->ok && n->applied < r->must_see) {
-        sim_found(s, "read", "member %u answers a read as of %" PRIu64 ", and %" PRIu64 " was acknowledged before",
+        sim_found(s, "read", "member %u served a read at index %" PRIu64 ", but %" PRIu64 " was acknowledged earlier",
             r->at->node, n->applied, r->must_see);
     } else if (r->ok) {
         s->cursor = KL_MAX(s->cursor, kl_fault("sim.cursor_from_log") ? sim_clock_ms(s, n) : sim_applied_seq(s, n));

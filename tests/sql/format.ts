@@ -74,12 +74,12 @@ function writeOut(lines: Line[]): Line[] {
       }
     }
     if (depth !== 0 || words.length < 3) {
-      throw new FormatError(lines[i].at, `${words[0]} without name, values or endloop`);
+      throw new FormatError(lines[i].at, `${words[0]} requires a name, values and endloop`);
     }
     const [, name, ...rest] = words;
     const [from, to] = rest.map(Number);
     if (words[0] === 'loop' && !(rest.length === 2 && Number.isInteger(from) && Number.isInteger(to))) {
-      throw new FormatError(lines[i].at, 'loop NAME FROM TO');
+      throw new FormatError(lines[i].at, 'expected loop NAME FROM TO');
     }
     const values =
       words[0] === 'loop' ? Array.from({ length: Math.max(0, to - from) }, (_, k) => String(from + k)) : rest;
@@ -148,14 +148,14 @@ function statement(line: Line, words: string[], reader: Reader): Statement {
   const expect = words[1];
   const base = { kind: 'statement' as const, line: line.at, sql };
   if (sql.trim() === '') {
-    throw new FormatError(line.at, 'a record without statement');
+    throw new FormatError(line.at, 'the record has no SQL statement');
   }
   if (expect === 'error') {
     const pattern = line.text.trim().replace(/^\S+\s+error\s*/, '');
     return { ...base, expect, ...errorTest(pattern, below, line.at) };
   }
   if (below !== undefined) {
-    throw new FormatError(line.at, `statement ${expect} has no result`);
+    throw new FormatError(line.at, `statement ${expect} cannot have an expected result`);
   }
   if (expect === 'count' && /^\d+$/.test(words[2] ?? '')) {
     return { ...base, expect, count: Number(words[2]) };
@@ -176,7 +176,7 @@ function query(line: Line, words: string[], reader: Reader): Query | Statement {
     throw new FormatError(line.at, line.text.trim());
   }
   if (below === undefined && label === undefined) {
-    throw new FormatError(line.at, 'a query with neither ---- nor label expects nothing');
+    throw new FormatError(line.at, 'a query requires either ---- or a label');
   }
   return { kind: 'query', line: line.at, sql, types, sort: sort as Sort, label, expected: below };
 }
@@ -246,7 +246,7 @@ export function parse(text: string, names: readonly string[]): Step[] {
       case 'connection': // Ignored, because HTTP requests have no session state.
         break;
       default:
-        throw new FormatError(line.at, `unknown: ${trimmed}`);
+        throw new FormatError(line.at, `unknown directive: ${trimmed}`);
     }
   }
   return steps;

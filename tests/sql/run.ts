@@ -65,7 +65,7 @@ function judge(record: Statement, reply: Reply): string | undefined {
   const error = reply.status === 'error' ? `${reply.error!.code}: ${reply.error!.message}` : undefined;
   if (record.expect === 'error') {
     if (error === undefined) {
-      return `must fail, but: ${JSON.stringify(reply.results).slice(0, 300)}`;
+      return `expected an error, but got: ${JSON.stringify(reply.results).slice(0, 300)}`;
     }
     if (reply.http >= 500) {
       return `${reply.http} ${error}`;

@@ -65,7 +65,7 @@ const md5 = (s: string) => createHash('md5').update(s).digest('hex');
 const abc = rows(['BigInt', 'Text'], [['2', 'b'], ['1', 'a'], ['1', 'c']]);
 
 const tests: Record<string, () => Promise<void> | void> = {
-  async 'statements'() {
+  async 'statement records check success, errors and row counts'() {
     await good('statement ok\nX\n', counted(0));
     await bad('statement ok\nX\n', failure('no'));
     await good('statement error\nX\n', failure('no such thing'));
@@ -82,7 +82,7 @@ const tests: Record<string, () => Promise<void> | void> = {
     await good('statement maybe\nX\n', failure('no'));
     await bad('statement maybe\nX\n', failure('broken', 500));
   },
-  async 'results: a value a line, a row a line, tabs, CRLF'() {
+  async 'expected results can have one value or one row per line, tabs and CRLF line endings'() {
     await good('query IT\nX\n----\n2\nb\n1\na\n1\nc\n', abc);
     await good('query IT nosort\nX\n----\n2 b\n1 a\n1 c\n', abc);
     await good('query IT\nX\n----\n2\tb\n1\ta\n1\tc', abc);
@@ -101,7 +101,7 @@ const tests: Record<string, () => Promise<void> | void> = {
     await good('query IT\nX\n----\n1 two words\n', rows(['Int', 'Text'], [[1, 'two words']]));
     await good('query T\nX\n----\ntwo words\n', rows(['Text'], [['two words']]));
   },
-  async 'sorting'() {
+  async 'rowsort and valuesort sort both the actual and the expected values'() {
     await good('query IT rowsort\nX\n----\n1 a\n1 c\n2 b\n', abc);
     await good('query IT rowsort\nX\n----\n1\na\n1\nc\n2\nb\n', abc);
     await good('query IT rowsort\nX\n----\n2 b\n1 c\n1 a\n', abc);
@@ -113,7 +113,7 @@ const tests: Record<string, () => Promise<void> | void> = {
     await good(
       `query I rowsort\nX\n----\n3 values hashing to ${md5('-5\n10\n9\n')}\n`, rows(['Int'], [[9], [10], [-5]]));
   },
-  async 'hashes'() {
+  async 'hashed results are compared by value count and MD5'() {
     assert.equal(hash(['1', '2']), md5('1\n2\n'));
     assert.equal(hash([]), md5(''));
     await good(`hash-threshold 2\n\nquery IT\nX\n----\n6 values hashing to ${md5('2\nb\n1\na\n1\nc\n')}\n`, abc);
@@ -124,7 +124,7 @@ const tests: Record<string, () => Promise<void> | void> = {
     await good('hash-threshold 2\n\nquery IT\nX\n----\n2 b\n1 a\n1 c\n', abc);
     await good(`query T\nX\n----\n1 values hashing to ${md5('a@@b\n')}\n`, rows(['Text'], [['a\u00e9b']]));
   },
-  async 'labels'() {
+  async 'queries with the same label must return the same result'() {
     const again = rows(['BigInt', 'Text'], [['1', 'a'], ['1', 'c'], ['2', 'b']]);
     const other = rows(['BigInt', 'Text'], [['1', 'a'], ['1', 'c'], ['2', 'x']]);
     await good('query IT rowsort l1\nX\n\nquery IT rowsort l1\nY\n', abc, again);
@@ -133,7 +133,7 @@ const tests: Record<string, () => Promise<void> | void> = {
     await bad('query IT nosort l1\nX\n----\n2 b\n1 a\n1 c\n\nquery IT nosort l1\nY\n----\n1 a\n1 c\n2 b\n', abc, again);
     assert.throws(() => parse('query I\nX\n', names), FormatError);
   },
-  async 'conversions'() {
+  async 'values are formatted according to their column type letter'() {
     assert.deepEqual([0.0625, 0.1875, -0.0625, 2.0005, 1 / 3, 1e22, -7].map(real),
       ['0.062', '0.188', '-0.062', '2.001', '0.333', '10000000000000000000000.000', '-7.000']);
     assert.deepEqual(['7', '-7.9', '0.5', '-0.5', 'abc', '12abc', '1e3', '007', '-'].map(integer),
@@ -152,13 +152,13 @@ const tests: Record<string, () => Promise<void> | void> = {
       rows(['Date', 'Time', 'Timestamp', 'Bytes'], [[-1, 86399500000, -999999, [222, 173]]]));
     await good('query T\nX\n----\na@b\n', rows(['Text'], [['a\nb']]));
   },
-  async 'system columns that a file does not ask for'() {
+  async 'system columns are ignored unless the query has type letters for them'() {
     const star = rows(['Int', 'BigInt', 'Boolean'], [[1, '99', false]], ['a', '_seq', '_deleted']);
     await good('query I\nX\n----\n1\n', star);
     await good('query IIT\nX\n----\n1 99 f\n', star);
     await bad('query II\nX\n----\n1 99\n', star);
   },
-  async 'skipif, onlyif, halt, mode, comments'() {
+  async 'skipif, onlyif, halt, mode and comments control which records run'() {
     const text = (condition: string) => `# c\n${condition}\nstatement ok\nA\n\nstatement ok\nB\n`;
     assert.deepEqual(await sees(text('skipif kalamdb')), ['B']);
     assert.deepEqual(await sees(text('skipif postgresql # why')), ['B']);
@@ -174,7 +174,7 @@ const tests: Record<string, () => Promise<void> | void> = {
     assert.deepEqual(await sees('mode skip\nstatement ok\nA\n\nmode unskip\nstatement ok\nB\n'), ['B']);
     assert.deepEqual(await sees('skipif kalamdb\nquery I\nA\n----\n1\n\nstatement ok\nB\n'), ['B']);
   },
-  async 'loops, users, restarts'() {
+  async 'loops are expanded, and user and restart directives reach the target'() {
     assert.deepEqual(await sees('loop i 1 3\nstatement ok\nA ${i}\n\nendloop\n'), ['A 1', 'A 2']);
     assert.deepEqual(await sees('foreach t x y\nloop i 0 2\nstatement ok\nA ${t} ${i}\n\nendloop\nendloop\n'),
       ['A x 0', 'A x 1', 'A y 0', 'A y 1']);
@@ -183,7 +183,7 @@ const tests: Record<string, () => Promise<void> | void> = {
         'user ann\nstatement ok\nA\n\nrestart\nuser bob service\nuser root\nconnection c1\nstatement ok con2\nB'),
       ['user ann user', 'A', 'restart', 'user bob service', 'user root user', 'B']);
   },
-  'what is not understood is an error'() {
+  'unrecognized input is a format error'() {
     for (const text of [
       'wibble', 'statement perhaps\nX', 'statement count\nX', 'query X\nX\n----', 'query I sideways\nX\n----',
       'query\nX\n----', 'statement ok\n\n', 'loop i 0 1\nstatement ok\nX', 'endloop', 'loop i a b\nendloop',
@@ -193,7 +193,7 @@ const tests: Record<string, () => Promise<void> | void> = {
     }
     assert.throws(() => parse('\n\nwibble', names), /^Error: line 3: /);
   },
-  async 'a wrong file fails on a real server, record by record'() {
+  async 'each wrong record is reported as a failure on a real server'() {
     const server = await Server.start();
     try {
       const root = server.root();

@@ -12,7 +12,7 @@
         int64_t wait_end_ms_ = kl_clock_mono_ms() + 30000;                                                             \
         while (!(condition)) {                                                                                         \
             if (kl_clock_mono_ms() > wait_end_ms_) {                                                                   \
-                fail_msg("%s:%d: never came true: %s", __FILE__, __LINE__, #condition);                                \
+                fail_msg("%s:%d: timed out waiting for: %s", __FILE__, __LINE__, #condition);                          \
             }                                                                                                          \
             usleep(500); /* polling interval */                                                                        \
         }                                                                                                              \

@@ -19,7 +19,7 @@ test('a user changes the password, and the old password no longer works', async 
   check();
 
   const other = await open(server, { expected: /401/ });
-  await other.page.getByLabel('Name').fill('alice');
+  await other.page.getByLabel('Username').fill('alice');
   await other.page.getByLabel('Password').fill(PASSWORD);
   await other.page.getByRole('button', { name: 'Log in' }).click();
   await other.page.getByRole('alert').filter({ hasText: /\w/ }).waitFor();

@@ -18,7 +18,7 @@ test('an administrator sees and enters email addresses, and can drop a foreign k
   await page.getByRole('link', { name: EMAIL }).waitFor();
   await page.getByRole('button', { name: 'As user…' }).click();
   await page.getByRole('dialog').getByLabel('User', { exact: true }).fill('Ann@example.org');
-  await page.getByRole('button', { name: 'Show their rows' }).click();
+  await page.getByRole('button', { name: 'Show rows' }).click();
   await page.getByText(`Rows of ${EMAIL}`).waitFor();
   await page.getByText('Groceries').waitFor();
 
@@ -35,13 +35,13 @@ test('an administrator sees and enters email addresses, and can drop a foreign k
   await keys.getByRole('link', { name: 'app.items' }).click();
   await page.getByRole('button', { name: 'Drop items_list_fkey' }).click();
   await page.getByRole('dialog').getByRole('button', { name: 'Drop foreign key' }).click();
-  await page.getByText('this table references no table').waitFor();
+  await page.getByText('No foreign keys from or to this table').waitFor();
   check();
 });
 
 longTest('a user logs in with an email address, which is then shown as the user name', async () => {
   const { page } = await open(server);
-  await page.getByLabel('Name').fill(EMAIL);
+  await page.getByLabel('Username').fill(EMAIL);
   await page.getByLabel('Password').fill(PASSWORD);
   await page.getByRole('button', { name: 'Log in' }).click();
   await page.getByText(EMAIL, { exact: true }).waitFor();

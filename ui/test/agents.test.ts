@@ -27,11 +27,11 @@ test('a user creates a token, reviews the changes of the agent, and revokes the 
     CREATE TABLE app.notes (id INT PRIMARY KEY, title TEXT NOT NULL, tag TEXT) WITH (TYPE = 'USER')`);
   const { page, check } = await enter(server, 'agents', { user: 'bob', role: 'user' });
   const dialog = page.getByRole('dialog');
-  await page.getByRole('button', { name: 'Create the first token' }).click();
+  await page.getByRole('button', { name: 'Create your first token' }).click();
   await dialog.getByLabel('Name', { exact: true }).fill("Bob's helper");
   await page.keyboard.press('Enter');
   const secret = (await dialog.getByLabel('Secret').textContent())!;
-  assert.ok((await dialog.getByLabel('For Claude Code').textContent())!.includes(`${server.url}/mcp`));
+  assert.ok((await dialog.getByLabel('Configuration for Claude Code').textContent())!.includes(`${server.url}/mcp`));
   await dialog.getByRole('button', { name: 'Done' }).click();
 
   const agent = new Agent(() => server.url, secret);
@@ -49,15 +49,15 @@ test('a user creates a token, reviews the changes of the agent, and revokes the 
 
   await page.getByRole('navigation', { name: 'Tokens' }).getByRole('link').click();
   await page.getByRole('button', { name: 'Change budget' }).click();
-  await dialog.getByLabel('Rows changed an hour').fill('5');
+  await dialog.getByLabel('Rows changed per hour').fill('5');
   await page.keyboard.press('Enter');
-  await page.getByText('5 rows an hour').waitFor();
-  await page.getByRole('button', { name: 'End token' }).click();
-  await dialog.getByRole('button', { name: 'End token' }).click();
-  await page.getByText('None: no agent has access.').waitFor();
+  await page.getByText('5 rows per hour').waitFor();
+  await page.getByRole('button', { name: 'Revoke token' }).click();
+  await dialog.getByRole('button', { name: 'Revoke token' }).click();
+  await page.getByText('No tokens').waitFor();
   assert.equal((await agent.call('schema')).http, 401);
   await page.getByRole('button', { name: 'Undo', exact: true }).click();
-  await page.getByRole('heading', { name: '1 row is as it was before' }).waitFor();
+  await page.getByRole('heading', { name: '1 row reverted' }).waitFor();
   assert.deepEqual(await titles('bob'), []);
   check();
 });
@@ -71,15 +71,15 @@ longTest("an administrator undoes the changes of another user's agent, except fo
   await page.getByRole('heading', { name: '3 changes by assistant' }).waitFor();
   await page.locator('del', { hasText: /^dentsit$/ }).waitFor();
   await page.getByText('INSERT INTO board SELECT id, title FROM notes').waitFor();
-  await assertAccessible(page, 'changes that wait');
+  await assertAccessible(page, 'pending changes');
 
   await page.getByRole('button', { name: 'Undo all' }).click();
-  const outcome = page.getByRole('region', { name: 'Outcome' });
-  await outcome.getByRole('heading', { name: '5 rows are as they were before' }).waitFor();
+  const outcome = page.getByRole('region', { name: 'Undo result' });
+  await outcome.getByRole('heading', { name: '5 rows reverted' }).waitFor();
   assert.match((await outcome.getByRole('listitem').textContent())!, /^app\.notes 2 \w/);
   assert.deepEqual(await titles('carol'),
     ['Call the dentsit about Friday', 'Lisbon is booked', 'Oat milk', 'Lemons', 'Birthday present for Noor', 'asdf']);
-  await outcome.getByRole('button', { name: 'Take that back' }).click();
+  await outcome.getByRole('button', { name: 'Redo' }).click();
   await eventually(async () => assert.deepEqual(await titles('carol'), tidy));
   check();
 });
@@ -89,7 +89,7 @@ longTest('after history is enabled, a table shows its rows as of an earlier time
   const { page, check } = await enter(server, 'data/shop.prices/structure');
   await page.getByRole('button', { name: 'Change', exact: true }).click();
   await page.getByRole('dialog').getByRole('button', { name: 'Change history' }).click();
-  await page.getByText('Earlier versions of rows are kept for 7 days').waitFor();
+  await page.getByText('Earlier row versions are kept for 7 days').waitFor();
 
   await root.ok("INSERT INTO shop.prices VALUES (1, 'cheap')");
   const then = Date.now() + 1;

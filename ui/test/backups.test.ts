@@ -14,9 +14,9 @@ test('a schedule creates a backup, from which a dropped table is restored', asyn
   await root.all('CREATE NAMESPACE b; CREATE TABLE b.t (id INT PRIMARY KEY); INSERT INTO b.t VALUES (7)');
   const { page, check } = await enter(server, 'backups');
   const dialog = page.getByRole('dialog');
-  await page.getByText('Nothing makes backups by itself yet').waitFor();
+  await page.getByText('No backup schedules').waitFor();
   await page.getByRole('button', { name: 'New schedule' }).click();
-  await dialog.getByLabel('What').selectOption('b');
+  await dialog.getByLabel('Scope').selectOption('b');
   await dialog.getByLabel('Every').fill('7 days');
   await dialog.getByRole('button', { name: 'New schedule' }).click();
   await page.getByRole('link', { name: 'nightly' }).click();
@@ -29,12 +29,12 @@ test('a schedule creates a backup, from which a dropped table is restored', asyn
   await assertAccessible(page, 'a schedule');
   await page.keyboard.press('Escape');
   await page.getByRole('button', { name: 'Back up now' }).click(); // proposes the parent directory of the last backup
-  assert.match(await dialog.getByLabel('Folder').inputValue(), /^\/.+\/backups\/\d/);
+  assert.match(await dialog.getByLabel('Directory').inputValue(), /^\/.+\/backups\/\d/);
   await page.keyboard.press('Escape');
 
   await root.ok('DROP TABLE b.t');
   await backups.getByRole('button', { name: 'Restore' }).click();
-  await dialog.getByLabel('Type b to go on').fill('b');
+  await dialog.getByLabel('Type b to confirm').fill('b');
   await dialog.getByRole('button', { name: 'Restore' }).click();
   await dialog.waitFor({ state: 'detached' });
   await page.getByRole('link', { name: 'Jobs' }).click();
@@ -44,22 +44,22 @@ test('a schedule creates a backup, from which a dropped table is restored', asyn
   await root.all('DELETE FROM b.t WHERE TRUE; INSERT INTO b.t VALUES (8); CREATE TABLE b.later (id INT)');
   await page.getByRole('link', { name: 'Backups' }).click();
   await backups.getByRole('button', { name: 'Restore' }).click();
-  await dialog.getByLabel('What').selectOption('b.t'); // other tables must stay unchanged
+  await dialog.getByLabel('Scope').selectOption('b.t'); // other tables must stay unchanged
   await dialog.getByText('RESTORE TABLE b.t FROM').waitFor();
-  await dialog.getByLabel('Type b.t to go on').fill('b.t');
+  await dialog.getByLabel('Type b.t to confirm').fill('b.t');
   await dialog.getByRole('button', { name: 'Restore' }).click();
   await dialog.waitFor({ state: 'detached' });
   await eventually(async () => assert.deepEqual(await root.rows('SELECT id FROM b.t'), [[7]]));
   await root.ok('SELECT * FROM b.later');
 
   await backups.getByRole('button', { name: 'Restore' }).click();
-  await dialog.getByLabel('What').selectOption('All rows of one user');
-  await dialog.getByLabel('Whose rows').fill('ann');
+  await dialog.getByLabel('Scope').selectOption('All rows of one user');
+  await dialog.getByLabel('User', { exact: true }).fill('ann');
   await dialog.getByText("RESTORE USER 'ann' FROM").waitFor();
-  await dialog.getByLabel('Type ann to go on').fill('ann');
+  await dialog.getByLabel('Type ann to confirm').fill('ann');
   await dialog.getByRole('button', { name: 'Restore' }).click();
   await dialog.waitFor({ state: 'detached' });
-  await page.getByRole('row', { name: /^Restore ann The backup in .* has no USER table/ }).waitFor();
+  await page.getByRole('row', { name: /^Restore ann the backup in .* has no USER table/ }).waitFor();
   check();
 });
 
@@ -67,10 +67,10 @@ longTest('the directory proposed for the first backup is under storage.backups_p
   const folder = mkdtempSync(join(tmpdir(), 'kalamdb-backups-'));
   const server = await startServer({ config: { 'storage.backups_path': `${folder}/` } });
   const { page, check } = await enter(server, 'backups');
-  await page.getByText('Nothing makes backups by itself yet').waitFor();
+  await page.getByText('No backup schedules').waitFor();
   await page.getByRole('button', { name: 'Back up now' }).click();
   const dialog = page.getByRole('dialog');
-  const proposed = await dialog.getByLabel('Folder').inputValue();
+  const proposed = await dialog.getByLabel('Directory').inputValue();
   assert.equal(proposed.slice(0, folder.length + 1), `${folder}/`);
   await page.keyboard.press('Escape');
   await server.root().message("BACKUP DATABASE TO 'one'");

@@ -31,7 +31,7 @@ test('the first page downloads less than 70 KB, and all pages together less than
       }
     }
   }
-  assert.ok(sizes.size > found.length + 2, 'pages are files of their own');
+  assert.ok(sizes.size > found.length + 2, 'pages must be split into separate files');
   assert.ok(sum() < 300_000, `all: ${sum()} bytes`);
 });
 

@@ -17,9 +17,9 @@ test('a failed node is reported within seconds, with advice on how to recover it
   const { page, check } = await enter(home, 'cluster');
   const server = (node: typeof home) => page.getByRole('listitem', { name: `Server ${idOf(node)}` });
   const summary = page.getByRole('status').filter({ hasText: /server/i });
-  await summary.filter({ hasText: 'All 3 servers are well' }).waitFor();
-  await server(leader).getByText('leads', { exact: true }).waitFor();
-  await server(home).getByText('this one answers').waitFor();
+  await summary.filter({ hasText: 'All 3 servers are healthy' }).waitFor();
+  await server(leader).getByText('leader', { exact: true }).waitFor();
+  await server(home).getByText('· this server').waitFor();
   for (const colorScheme of ['light', 'dark'] as const) {
     await page.emulateMedia({ colorScheme });
     await assertAccessible(page, colorScheme);
@@ -27,15 +27,15 @@ test('a failed node is reported within seconds, with advice on how to recover it
 
   await leader.kill();
   const killed = Date.now();
-  await server(leader).getByText('Does not answer for').waitFor();
+  await server(leader).getByText('Not responding for').waitFor();
   assertTiming(Date.now() - killed < 4000, `after ${Date.now() - killed} ms`); // allows for a slow browser
-  await server(leader).getByText('Start it again').waitFor();
-  await summary.filter({ hasText: `Server ${idOf(leader)} does not answer` }).waitFor();
-  await server(home).getByText(`server ${idOf(leader)} does not answer: without this one too`).waitFor();
+  await server(leader).getByText(/Restart (it|this server)/).waitFor();
+  await summary.filter({ hasText: `Server ${idOf(leader)} is not responding` }).waitFor();
+  await server(home).getByText(`node ${idOf(leader)} is not responding: stopping this node too`).waitFor();
   await assertAccessible(page);
 
   await leader.start();
-  await summary.filter({ hasText: 'All 3 servers are well' }).waitFor();
+  await summary.filter({ hasText: 'All 3 servers are healthy' }).waitFor();
   check();
 });
 
@@ -48,7 +48,7 @@ longTest('leadership is transferred to another node', async () => {
   await page.getByRole('dialog').getByText(`CLUSTER TRANSFER LEADER ${idOf(next)}`).waitFor();
   await assertAccessible(page);
   await page.getByRole('dialog').getByRole('button', { name: 'Make leader' }).click();
-  await server(next).getByText('leads', { exact: true }).waitFor();
+  await server(next).getByText('leader', { exact: true }).waitFor();
   await server(old).getByRole('button', { name: 'Make leader' }).waitFor();
   assert.equal(await findLeader(nodes), next);
   check();
@@ -56,11 +56,11 @@ longTest('leadership is transferred to another node', async () => {
 
 longTest('without a quorum, the page explains how to recover the cluster', async () => {
   const { page } = await enter(home, 'cluster');
-  await page.getByText('All 3 servers are well').waitFor();
+  await page.getByText('All 3 servers are healthy').waitFor();
   await Promise.all(nodes.filter((node) => node !== home).map((node) => node.kill()));
-  await page.getByText('do not answer: nobody can read or write').waitFor();
+  await page.getByText('are not responding: reads and writes are unavailable').waitFor();
   await page.getByText('kalamdb-server --cluster-recover').waitFor();
-  await page.getByText('not known without a leader').waitFor();
+  await page.getByText('unknown without a leader').waitFor();
   assert.equal(await page.getByRole('button', { name: 'Make leader' }).count(), 0);
   await assertAccessible(page);
 });

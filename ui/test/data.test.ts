@@ -44,7 +44,7 @@ test('an edit changes only its cell, and preserves all other values', async () =
   await write(page, '{"b": 1.0, "a": [1e2]}', '{"it\'s": 1.50}');
   await write(page, 'it\'s "two"\\', 'two\nlines; \'--');
   await send(page);
-  await page.getByText('to write').waitFor({ state: 'detached' });
+  await page.getByText('to save').waitFor({ state: 'detached' });
   assert.deepEqual((await shown(page))[1]!.slice(1, 6),
     ['0.1000', '1931-05-06 07:08:09.000002', '1899-12-31', '{"it\'s": 1.50}', 'two ↵ lines; \'--']);
   assert.deepEqual(await rowsOf(`SELECT CAST(amount AS TEXT), CAST(at AS TEXT), CAST(day AS TEXT), j, t, length(big)
@@ -77,9 +77,9 @@ longTest('rows with unusual keys can be edited, and boundary values are stored a
   }, big);
   await page.keyboard.press('Enter');
   await page.getByRole('row').nth(1).getByRole('gridcell').last().dblclick();
-  await page.getByRole('button', { name: 'Empty text' }).click();
+  await page.getByRole('button', { name: 'Empty string' }).click();
   await send(page);
-  await page.getByText('to write').waitFor({ state: 'detached' });
+  await page.getByText('to save').waitFor({ state: 'detached' });
   const texts = ['i', 'f', 'm', 'at', 'u', 'ok'].map((name) => `CAST(${name} AS TEXT)`).join(', ');
   assert.deepEqual(await rowsOf(`SELECT ${texts}, encode(raw, 'hex'), t FROM d.ends WHERE b < 0`), [[
     '9223372036854775806', '0.30000000000000004', '-0.0000000001', '0001-01-01 00:00:00.001',
@@ -120,7 +120,7 @@ longTest('a letter overwrites the selected cell, and is a shortcut when no cell 
   await cell(page, 'n = f.').click();
   await page.keyboard.press('Escape');
   await page.keyboard.press('n');
-  await page.getByText('1 row to write').waitFor();
+  await page.getByText('1 row to save').waitFor();
   check();
 });
 
@@ -139,7 +139,7 @@ test('inserts and deletes are saved in one transaction, or not at all', async ()
   }
   await page.keyboard.press('Control+s');
   const dialog = page.getByRole('dialog');
-  await dialog.getByRole('button', { name: /^Write/ }).click();
+  await dialog.getByRole('button', { name: /^Save/ }).click();
   await dialog.getByText(/violates check constraint/).waitFor();
   assert.equal((await rowsOf('SELECT id FROM d.list')).length, 3);
   await dialog.getByRole('button', { name: 'Cancel' }).click();
@@ -170,12 +170,12 @@ longTest('a conflict between two editors of one row is detected and resolved', a
   await send(two.page);
   assert.deepEqual(await rowsOf('SELECT a, b FROM d.shared'), [['of one', 'b of one']]);
 
-  await two.page.getByRole('button', { name: '2 rows changed by somebody else' }).click();
+  await two.page.getByRole('button', { name: '2 rows in conflict' }).click();
   const dialog = two.page.getByRole('dialog');
   await dialog.getByRole('cell', { name: 'of one', exact: true }).waitFor();
   await assertAccessible(two.page, 'both versions');
-  await dialog.getByRole('button', { name: 'Write mine' }).click();
-  await dialog.getByRole('button', { name: 'Drop my change' }).click();
+  await dialog.getByRole('button', { name: 'Keep mine' }).click();
+  await dialog.getByRole('button', { name: 'Discard my change' }).click();
   await two.page.getByRole('dialog').waitFor({ state: 'detached' });
   await send(two.page);
   assert.deepEqual(await rowsOf('SELECT a, b FROM d.shared'), [['of two', 'b of one']]);
@@ -197,11 +197,11 @@ longTest('deleting a row that another client has changed requires confirmation',
   await page.keyboard.press('Shift+ArrowDown');
   await page.keyboard.press('Delete');
   await make("UPDATE d.doomed SET t = 'worth keeping' WHERE id = 1");
-  await page.getByRole('button', { name: '1 row changed by somebody else' }).waitFor();
+  await page.getByRole('button', { name: '1 row in conflict' }).waitFor();
   await send(page);
   assert.deepEqual(await rowsOf('SELECT t FROM d.doomed'), [['worth keeping']]);
-  await page.getByRole('button', { name: '1 row changed by somebody else' }).click();
-  await page.getByRole('dialog').getByRole('button', { name: 'Delete it still' }).click();
+  await page.getByRole('button', { name: '1 row in conflict' }).click();
+  await page.getByRole('dialog').getByRole('button', { name: 'Delete anyway' }).click();
   await page.getByRole('dialog').waitFor({ state: 'detached' });
   await send(page);
   await page.getByText('No rows yet').waitFor();
@@ -217,7 +217,7 @@ longTest('a concurrent change of the cell that is being edited is not overwritte
   await make("UPDATE d.typed SET t = 'theirs', n = 7 WHERE id = 1");
   await cell(page, '7').waitFor();
   await page.keyboard.press('Enter');
-  await page.getByRole('button', { name: '1 row changed by somebody else' }).click();
+  await page.getByRole('button', { name: '1 row in conflict' }).click();
   await page.getByRole('dialog').getByRole('cell', { name: 'theirs', exact: true }).waitFor();
   assert.deepEqual(await rowsOf('SELECT t FROM d.typed'), [['theirs']]);
   check();
@@ -238,7 +238,7 @@ longTest('a table of 100,000 rows can be scrolled, sorted and filtered, and high
   await send(page);
   await page.getByRole('button', { name: 'Show the new row' }).click();
   await cell(page, '200000').waitFor();
-  await page.getByRole('button', { name: 'Remove this filter' }).click();
+  await page.getByRole('button', { name: 'Remove filter' }).click();
   await make('DELETE FROM d.many WHERE id = 200000');
 
   const grid = page.getByRole('grid');
@@ -258,7 +258,7 @@ longTest('a table of 100,000 rows can be scrolled, sorted and filtered, and high
   await cell(page, 'row 7').waitFor();
   await page.keyboard.press('f');
   await page.getByLabel('Column').selectOption('t');
-  await page.getByLabel('Comparison').selectOption('has');
+  await page.getByLabel('Operator').selectOption('has');
   await page.getByLabel('Value').fill('9999');
   await page.keyboard.press('Enter');
   await page.getByText('19 rows').waitFor();
@@ -276,7 +276,7 @@ test('a table is created, altered and dropped with forms', async () => {
   await dialog.getByLabel('Name of column 2').fill('body');
   await dialog.getByLabel('Type of column 2').focus(); // a value would hide the other suggestions
   assert.equal(await dialog.getByLabel('Type of column 2').inputValue(), '');
-  await dialog.getByRole('button', { name: 'Column', exact: true }).click();
+  await dialog.getByRole('button', { name: 'Add column', exact: true }).click();
   await page.keyboard.type('photo');
   await dialog.getByLabel('Type of column 3').fill('FILE');
   await dialog.getByText('body TEXT,\n  photo FILE').waitFor();
@@ -285,26 +285,26 @@ test('a table is created, altered and dropped with forms', async () => {
   await page.getByText('You have no rows here').waitFor();
 
   await page.getByRole('link', { name: 'Structure' }).click();
-  await page.getByRole('button', { name: 'Column', exact: true }).click();
+  await page.getByRole('button', { name: 'Add column', exact: true }).click();
   await dialog.getByLabel('Name').fill('stars');
   await dialog.getByLabel('Type').fill('INT');
   await dialog.getByLabel('Default').fill('3');
   await dialog.getByRole('button', { name: 'Add column' }).click();
   await page.getByText('stars added').waitFor();
   await page.getByRole('button', { name: 'Change stars' }).click();
-  await page.getByRole('menuitem', { name: 'Forbid NULL' }).click();
-  await dialog.getByRole('button', { name: 'Forbid NULL' }).click();
+  await page.getByRole('menuitem', { name: 'Set NOT NULL' }).click();
+  await dialog.getByRole('button', { name: 'Set NOT NULL' }).click();
   await page.getByRole('row', { name: /stars int not null 3/ }).waitFor();
-  await page.getByRole('button', { name: 'Index', exact: true }).click();
+  await page.getByRole('button', { name: 'New index', exact: true }).click();
   await dialog.getByLabel('Columns').fill('body');
-  await dialog.getByLabel('Kind').selectOption('Full text search');
+  await dialog.getByLabel('Type').selectOption('Full-text search');
   await dialog.getByRole('button', { name: 'Create index' }).click();
-  await page.getByRole('row', { name: /_body_idx body Full text search/ }).waitFor();
+  await page.getByRole('row', { name: /_body_idx body Full-text search/ }).waitFor();
   await assertAccessible(page, 'structure');
 
   await page.getByRole('button', { name: 'Table', exact: true }).click();
   await page.getByRole('menuitem', { name: 'Drop table' }).click();
-  await dialog.getByLabel('Type Notes to go on').fill('Notes');
+  await dialog.getByLabel('Type Notes to confirm').fill('Notes');
   await dialog.getByRole('button', { name: 'Drop table' }).click();
   await dialog.waitFor({ state: 'detached' });
   await page.getByRole('link', { name: /^Notes/ }).waitFor({ state: 'detached' });
@@ -339,12 +339,12 @@ longTest('a CSV file is imported as a new table, and a second file is appended t
   assert.deepEqual(await rows(), first);
 
   await choose('more.csv', 'PHONE,id,sold\n112,3,true\n113,four,true\n114,1,true\n');
-  assert.equal(await dialog.getByLabel('Table').inputValue(), 'd.price_list');
+  assert.equal(await dialog.getByLabel('Table', { exact: true }).inputValue(), 'd.price_list');
   await dialog.getByText('COPY d.price_list (phone, id, sold)').waitFor();
   await dialog.getByRole('button', { name: 'Import' }).click();
-  await dialog.getByText('2 rows could not go in').waitFor();
+  await dialog.getByText('2 rows could not be imported').waitFor();
   await dialog.getByText(/Line 3: .*four/).waitFor();
-  await assertAccessible(page, 'refused rows');
+  await assertAccessible(page, 'rejected rows');
   await dialog.getByRole('button', { name: 'Close' }).last().click();
   await cell(page, '112').waitFor();
   assert.deepEqual(await rows(), [...first, ['112', null, true, null, null]]);
@@ -363,7 +363,7 @@ longTest('a row imported from a file without a key keeps its position when it is
   await page.keyboard.type('Anna');
   await page.keyboard.press('Enter');
   await page.keyboard.press('Control+s');
-  await page.getByRole('button', { name: 'Write 1 row' }).click();
+  await page.getByRole('button', { name: 'Save 1 row' }).click();
   await page.getByText('last change').waitFor();
   assert.deepEqual(await rowsOf('SELECT guest FROM d.guests ORDER BY id'), [['Anna'], ['Bob']]);
   check();
@@ -379,7 +379,7 @@ test('an account with the role user sees only the actions that it may perform', 
   await page.getByRole('link', { name: /^todo/ }).click();
   await page.getByRole('button', { name: 'New row' }).waitFor();
   await page.goto(`${server.url}/ui/#/users`);
-  await page.getByText('This page is for the roles dba and system').waitFor();
+  await page.getByText('This page requires the dba or system role').waitFor();
   check();
 });
 
@@ -392,10 +392,10 @@ test('a FILE value is a link that opens with the login cookie, and can be replac
   await page.getByRole('link', { name: 'page 1.txt (8 B)' }).click();
   await (await opened).getByText('of paper').waitFor();
 
-  const dialog = page.getByRole('dialog', { name: 'Write file' });
+  const dialog = page.getByRole('dialog', { name: 'Upload file' });
   async function put(name: string): Promise<void> {
     await dialog.getByLabel('scan').setInputFiles({ name, mimeType: 'text/plain', buffer: Buffer.from(name) });
-    await dialog.getByRole('button', { name: 'Write file' }).click();
+    await dialog.getByRole('button', { name: 'Upload file' }).click();
     await dialog.waitFor({ state: 'detached' });
   }
   await page.getByRole('gridcell', { name: 'page 1.txt' }).dblclick({ position: { x: 4, y: 4 } });
@@ -408,13 +408,13 @@ test('a FILE value is a link that opens with the login cookie, and can be replac
   await page.keyboard.press('Enter');
   await put('page 3.txt');
   await page.getByRole('link', { name: 'page 3.txt (10 B)' }).waitFor();
-  await page.getByText('to write').waitFor({ state: 'detached' });
+  await page.getByText('to save').waitFor({ state: 'detached' });
   assert.deepEqual(await rowsOf("SELECT id, scan ->> 'name' FROM d.scans ORDER BY id"),
     [[1, 'page 2.txt'], [7, 'page 3.txt']]);
 
   await page.getByRole('gridcell', { name: 'page 3.txt' }).click({ position: { x: 4, y: 4 } });
   await page.keyboard.press('Enter');
-  await dialog.getByRole('button', { name: 'Remove the file' }).click();
+  await dialog.getByRole('button', { name: 'Remove current file' }).click();
   await send(page);
   await page.getByRole('link', { name: 'page 3.txt' }).waitFor({ state: 'detached' });
   check();
@@ -430,9 +430,9 @@ longTest("an administrator who acts as another user can open and replace that us
   await (await opened).getByText('dear all').waitFor();
 
   await page.getByRole('gridcell', { name: 'a.txt' }).dblclick({ position: { x: 4, y: 4 } });
-  const dialog = page.getByRole('dialog', { name: 'Write file' });
+  const dialog = page.getByRole('dialog', { name: 'Upload file' });
   await dialog.getByLabel('letter').setInputFiles({ name: 'b.txt', mimeType: 'text/plain', buffer: Buffer.from('b') });
-  await dialog.getByRole('button', { name: 'Write file' }).click();
+  await dialog.getByRole('button', { name: 'Upload file' }).click();
   await page.getByRole('link', { name: 'b.txt (1 B)' }).waitFor();
   assert.equal(await eve.value("SELECT letter ->> 'name' FROM d.letters"), 'b.txt');
   check();
@@ -447,10 +447,10 @@ longTest('an image is previewed in the page, and similar rows are found by their
   await page.getByRole('gridcell', { name: 'tea' }).click();
   await page.keyboard.press('End');
   await page.keyboard.press('Enter');
-  const dialog = page.getByRole('dialog', { name: 'Write file' });
+  const dialog = page.getByRole('dialog', { name: 'Upload file' });
   await dialog.getByLabel('photo')
     .setInputFiles({ name: 'dot.png', mimeType: 'image/png', buffer: Buffer.from(dot, 'base64') });
-  await dialog.getByRole('button', { name: 'Write file' }).click();
+  await dialog.getByRole('button', { name: 'Upload file' }).click();
   await dialog.waitFor({ state: 'detached' });
   await page.getByRole('link', { name: /^dot.png/ }).waitFor();
   await page.keyboard.press(' ');
@@ -459,7 +459,7 @@ longTest('an image is previewed in the page, and similar rows are found by their
   await picture.evaluate((one: HTMLImageElement) => one.decode());
   await page.keyboard.press('Escape');
 
-  await page.getByRole('button', { name: 'Rows like this one' }).click();
+  await page.getByRole('button', { name: 'Find similar rows' }).click();
   await page.getByRole('grid', { name: 'Result' }).getByText('coffee').waitFor();
   const found = await shown(page);
   assert.deepEqual(found.map((row) => row[2]), ['tea', 'coffee', 'dogs']);
@@ -482,7 +482,7 @@ test('an administrator reads and writes the rows of another user as that user', 
   assert.deepEqual((await dan.sql('SELECT t FROM d.mine')).results[0]!.rows, [['helped']]);
   await dan.ok("INSERT INTO d.mine VALUES (2, 'more')");
   await cell(page, 'more').waitFor();
-  await page.getByRole('button', { name: 'Back to mine' }).click();
+  await page.getByRole('button', { name: 'Back to my rows' }).click();
   await page.getByText('You have no rows here').waitFor();
   check();
 });
@@ -499,8 +499,8 @@ longTest('an administrator lists the users of a USER table, and reads the rows o
   await eventually(async () => assert.equal(await root.value(found), '2'), 60_000); // the statistics are cached
   const { page, check } = await enter(server, 'data/whose.notes');
   await page.getByRole('table', { name: 'Users with rows' }).getByRole('row', { name: /^jon 1/ }).waitFor();
-  await page.getByRole('link', { name: 'Newest rows of everybody' }).click();
-  const all = page.getByRole('grid', { name: 'Rows of everybody' });
+  await page.getByRole('link', { name: 'Latest rows of all users' }).click();
+  const all = page.getByRole('grid', { name: 'Rows of all users' });
   await all.getByRole('gridcell', { name: 'of ida' }).waitFor();
   await all.getByRole('gridcell', { name: 'of jon' }).waitFor();
   const acts = `SELECT DISTINCT subject_user_id FROM system.audit_log

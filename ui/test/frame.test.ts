@@ -57,7 +57,7 @@ longTest('with Live off, a page shows its age and is refreshed with a shortcut',
   const { page, check } = await enter(server, 'data/f.rooms');
   await page.getByText('No rows yet').waitFor();
   await page.keyboard.press('.');
-  await page.getByText('as it was').waitFor();
+  await page.getByText(/^updated /).waitFor();
   await assertAccessible(page, 'not live');
   await server.root().ok("INSERT INTO f.rooms VALUES (1, 'kitchen')");
   await page.keyboard.press('r');
@@ -85,7 +85,7 @@ longTest('the console works without the APIs that require HTTPS, and with a malf
 
   await page.goto(`${server.url}/ui/#/data/100%`);
   await page.reload();
-  await page.getByText('There is no table 100%').waitFor();
+  await page.getByText('Table 100% not found').waitFor();
   check();
 });
 
@@ -102,6 +102,6 @@ longTest('on a wide screen, the detail panel covers neither the list nor the pag
   await page.getByRole('complementary', { name: 'alice' }).waitFor();
 
   await page.setViewportSize({ width: 900, height: 800 });
-  assert.equal((await boxOf(page.getByRole('complementary', { name: 'alice' }))).y, 0, 'it takes the whole height');
+  assert.equal((await boxOf(page.getByRole('complementary', { name: 'alice' }))).y, 0, 'not at full height');
   check();
 });

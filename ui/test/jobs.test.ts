@@ -13,7 +13,7 @@ await fill(server);
 test('a flush and a backup are started with forms, and complete', async () => {
   const { page, check } = await enter(server, 'jobs');
   const dialog = page.getByRole('dialog');
-  await page.getByRole('heading', { name: 'No job has run yet' }).waitFor();
+  await page.getByRole('heading', { name: 'No jobs yet' }).waitFor();
   await page.getByRole('button', { name: 'New job' }).click();
   await page.getByRole('menuitem', { name: 'Flush' }).click();
   await dialog.getByLabel('Table').selectOption('shop.orders');
@@ -23,13 +23,13 @@ test('a flush and a backup are started with forms, and complete', async () => {
 
   await page.getByRole('button', { name: 'New job' }).click();
   await page.getByRole('menuitem', { name: 'Back up' }).click();
-  await dialog.getByLabel('Folder').fill('backups/monday');
+  await dialog.getByLabel('Directory').fill('backups/monday');
   await dialog.getByRole('button', { name: 'Back up' }).click();
   await jobs.getByRole('row').filter({ hasText: 'Back up everything' }).getByText('completed').waitFor();
   assert.ok(existsSync(join(server.dir, 'backups/monday')));
 
   await jobs.getByRole('link', { name: 'Flush shop.orders' }).click();
-  await page.getByRole('complementary').getByRole('button', { name: 'Do it again' }).waitFor();
+  await page.getByRole('complementary').getByRole('button', { name: 'Run again' }).waitFor();
   await page.getByRole('complementary').getByText('2,000 rows, 1 file').waitFor();
   await assertAccessible(page, 'a job');
   check();
@@ -39,13 +39,13 @@ longTest('slow statements appear in the log and on the overview, which links to 
   await server.root().sql('SELECT count(*) FROM shop.orders a, shop.orders b WHERE a.id < b.id AND a.id > 5');
   const { page, check } = await enter(server, 'logs');
   await page.getByRole('button', { name: 'Slow statements' }).click();
-  await page.getByRole('searchbox', { name: 'Filter lines' }).fill('generate_series');
+  await page.getByRole('searchbox', { name: 'Filter log' }).fill('generate_series');
   await page.getByRole('table', { name: 'Server log' }).getByRole('link').first().click();
   const detail = page.getByRole('complementary', { name: 'Slow statement' });
-  await detail.getByRole('button', { name: 'See its plan' }).waitFor();
+  await detail.getByRole('button', { name: 'Explain' }).waitFor();
   await page.getByRole('link', { name: 'Overview' }).click();
   await page.getByRole('button', { name: /^SELECT count.*a.id < b.id/ }).click();
-  await page.getByText('Fill in the values').waitFor();
+  await page.getByText('Enter the parameters above').waitFor();
   await page.getByLabel('$1').fill('5');
   await page.getByLabel('$1').press('Enter');
   await page.getByLabel('Plan', { exact: true }).getByText('shop.orders').first().waitFor();

@@ -44,21 +44,21 @@ longTest('without subscriptions, the Live queries page shows its empty state', a
 
 test('the overview draws charts that are labeled with their values', async () => {
   const { page, check } = await enter(server, 'overview');
-  await page.getByRole('heading', { name: 'All is well' }).waitFor();
-  await page.getByRole('img', { name: /^Commits a second/ }).waitFor();
-  await page.getByRole('img', { name: /^Memory, the last .*MB now/ }).waitFor();
+  await page.getByRole('heading', { name: 'Healthy' }).waitFor();
+  await page.getByRole('img', { name: /^Commits per second/ }).waitFor();
+  await page.getByRole('img', { name: /^Memory, last .*: current [^,]*MB,/ }).waitFor();
   check();
 });
 
 longTest('dragging on a chart selects a time range, which links to the server log', async () => {
   const { page, check } = await enter(server, 'metrics');
-  const chart = page.getByRole('slider', { name: 'Requests a second, moment' });
+  const chart = page.getByRole('slider', { name: 'Requests per second, time' });
   const { x, y, width } = (await chart.boundingBox())!;
   await page.mouse.move(x + width * 0.4, y + 40);
   await page.mouse.down();
   await page.mouse.move(x + width * 0.6, y + 40, { steps: 4 });
   await page.mouse.up();
-  await page.getByRole('link', { name: 'What the log says of it' }).click();
+  await page.getByRole('link', { name: 'View server log' }).click();
   await page.getByRole('heading', { name: 'Server log' }).waitFor();
   await page.getByRole('button', { name: /^\d\d:\d\d:\d\d to \d\d:\d\d:\d\d$/ }).waitFor();
   await page.getByRole('button', { name: 'Any time' }).click();

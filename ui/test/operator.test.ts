@@ -21,16 +21,16 @@ longTest('a job that fails on an unavailable storage is reported until a rerun s
   const { page, check } = await enter(server, 'overview');
   await page.getByText(/^Job flush o\.t failed: .*attic/).waitFor();
   await page.getByRole('heading', { name: /^[12] problems?$/ }).waitFor();
-  await page.getByRole('link', { name: 'Open the job' }).click();
+  await page.getByRole('link', { name: 'Open job' }).click();
 
   const job = page.getByRole('complementary', { name: 'Flush o.t' });
   rmSync(attic);
   renameSync(`${attic}-away`, attic);
-  await job.getByRole('button', { name: 'Do it again' }).click();
-  await page.getByRole('dialog').getByRole('button', { name: 'Do it again' }).click();
+  await job.getByRole('button', { name: 'Run again' }).click();
+  await page.getByRole('dialog').getByRole('button', { name: 'Run again' }).click();
   await page.getByRole('row', { name: /^Flush o\.t completed/ }).waitFor();
   await page.getByRole('link', { name: 'Overview' }).click();
-  await page.getByRole('heading', { name: 'All is well' }).waitFor();
+  await page.getByRole('heading', { name: 'Healthy' }).waitFor();
   check();
 });
 
@@ -45,8 +45,8 @@ longTest('a consumer group without a worker is reported as a problem that links 
   const { page, check } = await enter(server);
   await page.getByRole('heading', { name: '1 problem' }).waitFor();
   const problem = page.getByRole('list', { name: 'Problems' }).getByRole('listitem');
-  await problem.getByText('2 messages of o.events wait: group assistant takes none').waitFor();
-  await problem.getByRole('link', { name: 'Open the topic' }).click();
+  await problem.getByText('2 messages in o.events await delivery: group assistant is not consuming').waitFor();
+  await problem.getByRole('link', { name: 'Open topic' }).click();
   await page.getByRole('complementary').getByRole('heading', { name: 'assistant' }).waitFor();
   check();
 });
@@ -69,12 +69,12 @@ longTest('a full disk is reported, and clears without a restart', { skip: withou
   const config = { 'storage.write_buffer_bytes': 4 << 20 };
   const server = await startServer({ dataDir: join(disk, 'data'), config });
   const { page, check } = await enter(server, 'overview');
-  await page.getByRole('heading', { name: 'Nothing is stored yet' }).waitFor();
+  await page.getByRole('heading', { name: 'No tables yet' }).waitFor();
   assert.throws(() => writeFileSync(join(disk, 'other'), Buffer.alloc(64 << 20)), /ENOSPC/);
-  await page.getByText(/^Nothing can be written: the disk is full/).waitFor();
+  await page.getByText(/^Writes are rejected because the disk is full/).waitFor();
   await page.getByRole('link', { name: 'Open storage' }).waitFor();
   rmSync(join(disk, 'other'));
-  await page.getByText(/^Nothing can be written/).waitFor({ state: 'detached' });
+  await page.getByText(/^Writes are rejected/).waitFor({ state: 'detached' });
   check();
 });
 

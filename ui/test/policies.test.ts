@@ -21,14 +21,14 @@ test('the rows shown for a user change when policies are created and dropped', a
 
   await page.getByRole('row', { name: /Members read.*SELECT.*authenticated.*USING \(room IN/ }).waitFor();
   await page.getByLabel('User', { exact: true }).fill('carol');
-  await page.getByRole('button', { name: 'Show their rows' }).click();
+  await page.getByRole('button', { name: 'Show rows' }).click();
   await assertSeen('All rows', 'hello,secret,note');
   await assertSeen('As carol', 'hello');
   await assertAccessible(page);
 
-  await page.getByRole('button', { name: 'Policy', exact: true }).click();
+  await page.getByRole('button', { name: 'New policy', exact: true }).click();
   await page.getByRole('dialog').getByLabel('Name').fill('Own messages');
-  await page.getByLabel('Rows where').fill('sender = CURRENT_USER()');
+  await page.getByLabel('Condition').fill('sender = CURRENT_USER()');
   await page.getByRole('dialog').getByRole('button', { name: 'Create policy' }).click();
   await assertSeen('As carol', 'hello,note');
 

@@ -18,7 +18,7 @@ test('a login through a provider returns to the original page', { skip: lacksPro
   });
   await server.createUser('admin', 'dba');
   await server.root().ok(`CREATE USER 'keycloak:ada' WITH OAUTH '{"issuer": "${issuer}"}' ROLE dba`);
-  const { page, check } = await open(server, { expected: new RegExp(`^asks ${issuer}/(auth|interaction)`) });
+  const { page, check } = await open(server, { expected: new RegExp(`^requested ${issuer}/(auth|interaction)`) });
   const logIn = async (name: string) => {
     await page.getByRole('button', { name: 'Continue with Keycloak' }).click();
     await page.getByLabel('Person').fill(name);
@@ -26,9 +26,9 @@ test('a login through a provider returns to the original page', { skip: lacksPro
   };
 
   await page.goto(`${server.url}/ui/?code=planted&state=guessed`);
-  await page.getByText('This login was not begun in this tab').waitFor();
+  await page.getByText('the login was not started in this tab').waitFor();
   await logIn('');
-  await page.getByText('The provider has refused the login: nobody is there').waitFor();
+  await page.getByText('the provider rejected the login: nobody is there').waitFor();
   await assertAccessible(page, 'login');
   await page.goto(`${server.url}/ui/#/settings`);
   await logIn('ada');

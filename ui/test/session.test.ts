@@ -10,7 +10,7 @@ longTest('an account that was created with `kalam` can log in before an administ
   await server.root().ok("CREATE USER 'erin' WITH PASSWORD 'Long-Enough-7!' ROLE 'user'");
   const { page, check } = await open(server);
   await page.getByRole('button', { name: 'I have an account' }).click();
-  await page.getByLabel('Name').fill('erin');
+  await page.getByLabel('Username').fill('erin');
   await page.getByLabel('Password').fill('Long-Enough-7!');
   await page.getByRole('button', { name: 'Log in' }).click();
   await page.getByRole('button', { name: 'More' }).waitFor();
@@ -34,7 +34,7 @@ test('the session survives a reload and is shared by tabs, and logout ends it in
 longTest("a wrong password shows the server's error message", async () => {
   await server.createUser('carol', 'dba');
   const { page, check } = await open(server, { expected: /status of 401/ });
-  await page.getByLabel('Name').fill('carol');
+  await page.getByLabel('Username').fill('carol');
   await page.getByLabel('Password').fill('guessed');
   await page.getByRole('button', { name: 'Log in' }).click();
   await page.getByRole('alert').getByText('Invalid credentials').waitFor();
@@ -48,7 +48,7 @@ test('when the session ends, the page prompts for a login and then completes the
   await page.keyboard.insertText("SELECT 'still ' || 'here'");
   await server.root().ok("ALTER USER 'dave' SET PASSWORD 'Another-One-8!'");
   await page.keyboard.press('Control+Enter');
-  const dialog = page.getByRole('dialog', { name: 'Your session has ended' });
+  const dialog = page.getByRole('dialog', { name: 'Session expired' });
   await dialog.getByLabel('Password').fill('Another-One-8!');
   await dialog.getByRole('button', { name: 'Log in' }).click();
   await page.getByRole('gridcell', { name: 'still here' }).waitFor();
@@ -68,6 +68,6 @@ test('the login code of `kalam ui` works once, and is removed from the URL and t
 
   const { page: other } = await open(server, { expected: /status of 401/, address: 'sql' });
   await other.goto(`${server.url}/ui/#code=${code}`);
-  await other.getByText('good for one login').waitFor();
+  await other.getByText('a code is valid once').waitFor();
   check();
 });

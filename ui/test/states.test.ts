@@ -8,14 +8,14 @@ await fill(server);
 
 test('the overview keeps its data while the server is down, and recovers after a restart', async () => {
   const { page, check } = await enter(server, 'overview', { expected: /Failed to load|ERR_|WebSocket/ });
-  await page.getByRole('heading', { name: 'All is well' }).waitFor();
+  await page.getByRole('heading', { name: 'Healthy' }).waitFor();
   await page.getByRole('img', { name: /^Memory/ }).waitFor();
   await server.stop();
-  await page.getByText('The server does not answer').waitFor();
-  await page.getByRole('heading', { name: 'No answer' }).waitFor();
+  await page.getByText('The server is not responding').waitFor();
+  await page.getByRole('heading', { name: 'Not responding' }).waitFor();
   await page.getByRole('img', { name: /^Memory/ }).waitFor();
   await page.getByRole('alert').waitFor({ state: 'detached' });
   await server.restart();
-  await page.getByRole('heading', { name: 'All is well' }).waitFor();
+  await page.getByRole('heading', { name: 'Healthy' }).waitFor();
   check();
 });

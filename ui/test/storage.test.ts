@@ -46,13 +46,13 @@ test('a storage is created, checked and dropped', async () => {
   const dialog = page.getByRole('dialog');
   await page.getByRole('button', { name: 'New storage' }).click();
   await dialog.getByLabel('Name').fill('second');
-  await dialog.getByLabel('Place').fill(`${server.dir}/second`);
+  await dialog.getByLabel('Location').fill(`${server.dir}/second`);
   await dialog.getByRole('button', { name: 'Create storage' }).click();
   await page.getByRole('row', { name: /second healthy/ }).waitFor();
   await page.getByRole('link', { name: 'second' }).click();
   await page.getByText(/ of .* GB/).waitFor();
   await page.getByRole('button', { name: 'Drop storage' }).click();
-  await dialog.getByLabel('Type second to go on').fill('second');
+  await dialog.getByLabel('Type second to confirm').fill('second');
   await dialog.getByRole('button', { name: 'Drop storage' }).click();
   await page.getByRole('link', { name: 'second' }).waitFor({ state: 'detached' });
   const { results: [left] } = await server.root().sql('SELECT storage_id FROM system.storages');
@@ -62,7 +62,7 @@ test('a storage is created, checked and dropped', async () => {
 
 longTest('changed settings are listed first, and each shows its configuration snippet', async () => {
   const { page, check } = await enter(server, 'settings');
-  const settings = page.getByRole('table', { name: 'Settings of the server' });
+  const settings = page.getByRole('table', { name: 'Server settings' });
   await settings.getByText(/^Changed: \d+ settings$/).waitFor();
   await settings.getByRole('link', { name: 'auth.bcrypt_cost' }).click();
   const detail = page.getByRole('complementary', { name: 'auth.bcrypt_cost' });

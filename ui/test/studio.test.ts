@@ -31,16 +31,16 @@ async function write(page: Page, sql: string): Promise<void> {
 test('with the mouse: setup, first table, and a live result that highlights a new row', async () => {
   const server = await startServer();
   const { page, check } = await open(server, { address: 'sql', permissions: ['clipboard-write'] });
-  await page.getByLabel('Your name').fill('alice');
-  await page.getByLabel('Your password').fill('Long-Enough-7!');
-  assert.match(await page.getByLabel('Password of root').inputValue(), /^(\w{5}-){3}\w{5}$/);
+  await page.getByLabel('Username').fill('alice');
+  await page.getByLabel('Password', { exact: true }).fill('Long-Enough-7!');
+  assert.match(await page.getByLabel('Root password').inputValue(), /^(\w{5}-){3}\w{5}$/);
   await page.getByRole('button', { name: 'Copy' }).click();
   await page.getByRole('button', { name: 'Copied' }).waitFor();
-  await page.getByRole('button', { name: 'Begin' }).click();
+  await page.getByRole('button', { name: 'Create account' }).click();
 
   await page.getByText('No tables yet').waitFor();
   await assertAccessible(page, 'first minute');
-  await page.getByRole('button', { name: 'Run it' }).click();
+  await page.getByRole('button', { name: 'Run script' }).click();
   await page.getByRole('grid', { name: 'Live result' }).waitFor(); // the script ends with SUBSCRIBE TO
   await cell(page, 'Hello').waitFor();
   await page.getByRole('navigation', { name: 'Tables' }).getByRole('button', { name: 'messages user' }).waitFor();
@@ -51,7 +51,7 @@ test('with the mouse: setup, first table, and a live result that highlights a ne
   const afar = cell(page, text);
   await afar.waitFor();
   assert.ok(await isWet(afar));
-  assert.ok(await afar.evaluate((one) => one.scrollWidth <= one.clientWidth), 'columns have grown');
+  assert.ok(await afar.evaluate((one) => one.scrollWidth <= one.clientWidth), 'the column must widen to fit');
   assert.ok(!await isWet(cell(page, 'Hello')));
   await alice.ok("DELETE FROM chat.messages WHERE content = 'Hello'");
   await cell(page, 'Hello').waitFor({ state: 'detached' });
@@ -70,7 +70,7 @@ longTest('with only the keyboard: setup, first table and a live result', async (
   const server = await startServer();
   const { page, check } = await open(server, { address: 'sql' });
   const { keyboard } = page;
-  await page.getByLabel('Your name').waitFor();
+  await page.getByLabel('Username').waitFor();
   await keyboard.type('alice');
   await keyboard.press('Tab');
   await keyboard.type('Long-Enough-7!');
@@ -94,7 +94,7 @@ longTest('with only the keyboard: setup, first table and a live result', async (
   await server.root().ok("INSERT INTO a.t VALUES (1, 'seen')");
   await cell(page, 'seen').waitFor();
   await keyboard.press('?');
-  await page.getByRole('dialog', { name: 'Keys' }).waitFor();
+  await page.getByRole('dialog', { name: 'Keyboard shortcuts' }).waitFor();
   check();
 });
 
@@ -107,14 +107,14 @@ test('errors are underlined, destructive statements are confirmed, and long resu
   await page.getByRole('alert').getByText('column "nme" does not exist').waitFor();
   assert.equal(await page.locator('.cm-lintRange-error').textContent(), 'nme');
   await page.getByRole('tab', { name: '3 SELECT 3' }).click();
-  await page.getByText('Not run').waitFor();
+  await page.getByText('Skipped because an earlier statement failed').waitFor();
   await write(page, 'BEGIN; SELECT 1; SELECT nme FROM shop.orders; COMMIT;'); // sent as one request
   await page.keyboard.press('Control+Shift+Enter');
   await page.locator('.cm-lintRange-error').getByText('nme').waitFor();
 
   await write(page, 'SELECT * FROM orders');
   await page.keyboard.press('Control+Enter');
-  await page.getByText('There is shop.orders').waitFor();
+  await page.getByText('Perhaps you meant shop.orders').waitFor();
   await write(page, 'SELECT * FROM ');
   await page.keyboard.type('ord'); // a table is suggested without typing its namespace
   await page.getByRole('option', { name: /^shop\.orders/ }).click();
@@ -122,7 +122,7 @@ test('errors are underlined, destructive statements are confirmed, and long resu
 
   await write(page, 'DELETE FROM shop.orders WHERE id <= 500');
   await page.keyboard.press('Control+Enter');
-  const warning = page.getByRole('dialog', { name: 'This changes what is there' });
+  const warning = page.getByRole('dialog', { name: 'Confirm destructive query' });
   await warning.getByText('500 rows').waitFor();
   await assertAccessible(page, 'warning');
   await warning.getByRole('button', { name: 'Cancel' }).click();
@@ -139,7 +139,7 @@ test('errors are underlined, destructive statements are confirmed, and long resu
 
   await write(page, 'SELECT o.id, n FROM shop.orders o, generate_series(1, 10) AS g(n) ORDER BY o.id, n');
   await page.keyboard.press('Control+Enter');
-  await page.getByText('The first 10,000 rows').waitFor();
+  await page.getByText('Showing the first 10,000 rows').waitFor();
   const grid = page.getByRole('grid');
   await grid.focus();
   await page.keyboard.press('Control+ArrowDown');
@@ -191,9 +191,9 @@ longTest('running a query again does not report the cancellation of the previous
   await page.getByText('Running').waitFor();
   await page.keyboard.press('Control+Enter');
   await page.evaluate('new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))');
-  assert.equal(await page.getByText('Cancelled').count(), 0);
+  assert.equal(await page.getByText('Canceled').count(), 0);
   await page.getByRole('button', { name: 'Cancel' }).click();
-  await page.getByText('Cancelled').waitFor();
+  await page.getByText('Canceled').waitFor();
   check();
 });
 
@@ -269,9 +269,9 @@ longTest('a page that failed to load during an outage loads when the server is b
   await page.keyboard.press('g');
   await page.keyboard.press('s');
   await failed; // A poll can show the banner before the page has tried to load.
-  await page.getByText('The server does not answer').waitFor();
+  await page.getByText('The server is not responding').waitFor();
   await server.start();
-  await page.getByText('The server does not answer').waitFor({ state: 'detached' });
+  await page.getByText('The server is not responding').waitFor({ state: 'detached' });
   await editor(page).waitFor(); // the SQL page, which had failed to load
 });
 

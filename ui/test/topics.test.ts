@@ -13,7 +13,7 @@ test('a topic is created, receives messages, and has the offset of a group reset
   const root = server.root();
   const { page, check } = await enter(server, 'topics');
   const dialog = page.getByRole('dialog');
-  await page.getByRole('heading', { name: 'There is no topic yet' }).waitFor();
+  await page.getByRole('heading', { name: 'No topics yet' }).waitFor();
   await page.getByRole('button', { name: 'New topic' }).click();
   await dialog.getByLabel('Name').fill('chat.events');
   await dialog.getByRole('button', { name: 'Create topic' }).click();
@@ -33,7 +33,7 @@ test('a topic is created, receives messages, and has the offset of a group reset
   await messages.getByRole('row').nth(1).getByText('by').waitFor(); // the newest message is listed first
   await messages.getByRole('link', { name: '0', exact: true }).click();
   await page.getByRole('complementary', { name: 'Message 0' }).getByText('"role": "user"').waitFor();
-  await page.getByRole('button', { name: 'The row as it is now' }).waitFor();
+  await page.getByRole('button', { name: 'View current row' }).waitFor();
   await assertAccessible(page, 'a message');
   await page.keyboard.press('Escape');
 
@@ -42,9 +42,9 @@ test('a topic is created, receives messages, and has the offset of a group reset
   assert.equal(await root.value('SELECT lag FROM system.topic_groups'), '0');
   await page.getByRole('button', { name: 'Groups 1' }).click();
   await page.getByRole('link', { name: 'mailer' }).click();
-  await page.getByRole('button', { name: 'Set back or forth' }).click();
-  await dialog.getByText('Its workers get 2 messages from there.').waitFor();
-  await dialog.getByRole('button', { name: 'Set group' }).click();
+  await page.getByRole('button', { name: 'Reset offset' }).click();
+  await dialog.getByText('The group will receive 2 messages.').waitFor();
+  await dialog.getByRole('button', { name: 'Reset offset' }).click();
   await page.getByRole('table', { name: 'Groups' }).getByRole('cell', { name: '2', exact: true }).waitFor();
   assert.equal(await root.value('SELECT lag FROM system.topic_groups'), '2');
   check();
@@ -63,26 +63,26 @@ longTest('a message in a dead-letter topic is inspected and republished', async 
   const letter = page.getByRole('complementary', { name: 'Message 0' });
   await letter.getByText('"total": 12345678901234567890.10').waitFor(); // every digit is preserved
   await assertAccessible(page, 'a dead letter');
-  await letter.getByRole('button', { name: 'Send again' }).click();
-  await dialog.getByRole('button', { name: 'Send again' }).click();
+  await letter.getByRole('button', { name: 'Republish' }).click();
+  await dialog.getByRole('button', { name: 'Republish' }).click();
   await dialog.waitFor({ state: 'detached' });
   const [sent] = await root.objects('CONSUME FROM shop.events FROM 1 LIMIT 1');
   assert.deepEqual([sent!.key, sent!.payload], ['order-7', '{"total":12345678901234567890.10}']);
 
   await letter.getByRole('link', { name: 'message 0 of shop.events' }).click();
-  await page.getByRole('complementary', { name: 'Message 0' }).getByText('publish').waitFor();
+  await page.getByRole('complementary', { name: 'Message 0' }).getByText('publish', { exact: true }).waitFor();
   await page.keyboard.press('Escape');
   await page.getByRole('button', { name: 'Sources' }).click();
   await page.getByRole('button', { name: 'Change options' }).click();
-  await dialog.getByLabel('Given up after, tries').fill('9');
+  await dialog.getByLabel('Maximum deliveries').fill('9');
   await dialog.getByText('SET (max_deliveries = 9)').waitFor();
   await dialog.getByRole('button', { name: 'Change options' }).click();
-  await page.getByText('9 tries').waitFor();
+  await page.locator('dt:text-is("Maximum deliveries") + dd:text-is("9")').waitFor();
 
   await page.getByRole('button', { name: 'Groups 1' }).click();
   await page.getByRole('link', { name: 'mailer' }).click();
-  await page.getByRole('button', { name: 'Forget' }).click();
-  await dialog.getByRole('button', { name: 'Forget group' }).click();
+  await page.getByRole('button', { name: 'Drop', exact: true }).click();
+  await dialog.getByRole('button', { name: 'Drop group' }).click();
   await page.getByRole('heading', { name: 'No consumer groups yet' }).waitFor();
   check();
 });
@@ -104,15 +104,15 @@ longTest('the overview links a stuck group to its message, which is redelivered 
   await assertAccessible(page, 'where a group is stuck');
   const get = () => root.objects("CONSUME FROM shop.jobs GROUP 'packer' CONSUMER 'b' LIMIT 1");
   const dialog = page.getByRole('dialog');
-  await panel.getByRole('button', { name: 'Deliver again' }).click();
-  await dialog.getByRole('button', { name: 'Deliver again' }).click();
+  await panel.getByRole('button', { name: 'Redeliver' }).click();
+  await dialog.getByRole('button', { name: 'Redeliver' }).click();
   await dialog.waitFor({ state: 'detached' });
   assert.deepEqual((await get()).map(({ offset, delivery_count: n }) => [offset, n]), [['0', 2]]);
 
-  await panel.getByText('handed out 2 times').waitFor();
-  await panel.getByRole('button', { name: 'Skip it' }).click(); // although a consumer has a lease on it
+  await panel.getByText('delivered 2 times').waitFor();
+  await panel.getByRole('button', { name: 'Skip', exact: true }).click(); // although a consumer has a lease on it
   await dialog.getByRole('button', { name: 'Skip message' }).click();
-  await panel.getByText('has not got past it').waitFor({ state: 'detached' });
+  await panel.getByText('has been blocked here').waitFor({ state: 'detached' });
   assert.deepEqual((await get()).map(({ offset }) => offset), ['1']);
   check();
 });
@@ -131,6 +131,6 @@ longTest('a standing query is added to a topic, publishes a message, and is drop
   assert.equal(await root.value("SELECT messages FROM system.topics WHERE topic_id = 'shop.large'"), '1');
   await page.getByRole('button', { name: 'Drop query' }).click();
   await dialog.getByRole('button', { name: 'Drop query' }).click();
-  await page.getByText('None. A query sends').waitFor();
+  await page.getByText('None. A standing query publishes').waitFor();
   check();
 });

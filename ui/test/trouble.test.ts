@@ -34,11 +34,11 @@ longTest('a server that hangs is reported as not responding', async () => {
   const { page, check } = await enter(server, 'overview', { expected: /ERR_|Failed to load/ });
   process.kill(server.pid, 'SIGSTOP');
   try {
-    await page.getByText('The server does not answer').waitFor({ timeout: 25_000 });
+    await page.getByText('The server is not responding').waitFor({ timeout: 25_000 });
   } finally {
     process.kill(server.pid, 'SIGCONT');
   }
-  await page.getByText('The server does not answer').waitFor({ state: 'detached' });
+  await page.getByText('The server is not responding').waitFor({ state: 'detached' });
   check();
 });
 
@@ -91,7 +91,7 @@ test('when the response to a write is lost, the error says that it may have been
   await page.getByRole('textbox', { name: 'SQL' }).click();
   await page.keyboard.insertText('INSERT INTO e.unsure VALUES (1)');
   await page.keyboard.press('Control+Enter');
-  await page.getByText('It may have been done all the same').waitFor();
+  await page.getByText('The statement may have been applied').waitFor();
   assert.equal((await server.root().sql('SELECT id FROM e.unsure')).results[0]!.rows!.length, 1);
   check();
 });

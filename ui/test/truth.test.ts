@@ -24,7 +24,7 @@ longTest('an edit preserves the line endings in the unchanged parts of a value',
   const { page, check } = await enter(server, 'data/d.lines');
   await cell(page, 'a ↵ b ↵ c ↵ d').dblclick();
   await page.keyboard.press('Tab');
-  assert.equal(await page.getByText('to write').count(), 0);
+  assert.equal(await page.getByText('to save').count(), 0);
   await write(page, 'a ↵ b ↵ c ↵ d', 'a\nb\nC\nc\nd');
   await send(page);
   assert.deepEqual(await rowsOf('SELECT t FROM d.lines'), [['a\r\nb\nC\nc\r\nd']]);
@@ -75,8 +75,8 @@ test('edits are applied once, even when responses are lost', async () => {
   await page.keyboard.press('Enter');
   await send(page);
   assert.equal(lost, 6);
-  await page.getByText('to write').waitFor({ state: 'detached' });
-  assert.equal(await page.getByText('changed by somebody else').count(), 0);
+  await page.getByText('to save').waitFor({ state: 'detached' });
+  assert.equal(await page.getByText('in conflict').count(), 0);
   assert.deepEqual(await rowsOf('SELECT t FROM d.lost ORDER BY t'), [['added'], ['new']]);
   assert.deepEqual((await shown(page)).map((row) => row[1]), ['new', 'added']);
   check();
@@ -87,14 +87,14 @@ test('unsaved edits stay with their user, even if another user is named "undefin
     CREATE USER 'undefined' WITH PASSWORD 'Long-Enough-7!' ROLE 'user'`);
   const { page, check } = await enter(server, 'data/d.own');
   await page.getByRole('button', { name: 'New row' }).click();
-  await page.getByText('1 row to write').waitFor();
+  await page.getByText('1 row to save').waitFor();
   await page.getByRole('button', { name: 'As user…' }).click();
   await page.getByLabel('User', { exact: true }).fill('undefined');
-  await page.getByRole('button', { name: 'Show their rows' }).click();
+  await page.getByRole('button', { name: 'Show rows' }).click();
   await page.getByText('Rows of undefined').waitFor();
-  assert.equal(await page.getByText('1 row to write').count(), 0);
-  await page.getByRole('button', { name: 'Back to mine' }).click();
-  await page.getByText('1 row to write').waitFor();
+  assert.equal(await page.getByText('1 row to save').count(), 0);
+  await page.getByRole('button', { name: 'Back to my rows' }).click();
+  await page.getByText('1 row to save').waitFor();
   check();
 });
 
@@ -122,7 +122,7 @@ longTest('text typed into a row that is deleted concurrently is not applied to a
   await page.getByText('2 rows').waitFor();
   await page.keyboard.type(' and more');
   await page.keyboard.press('Enter');
-  assert.equal(await page.getByText('to write').count(), 0);
+  assert.equal(await page.getByText('to save').count(), 0);
   await page.getByRole('dialog').getByText('for b alone').waitFor();
   await page.keyboard.press('Escape');
   assert.deepEqual(await shown(page), [['1', 'a'], ['3', 'c']]);
@@ -139,12 +139,12 @@ longTest('a reload with unsaved edits requires confirmation', async () => {
   await make('CREATE TABLE d.kept (id INT PRIMARY KEY)');
   const { page, check } = await enter(server, 'data/d.kept');
   await page.getByRole('button', { name: 'New row' }).click();
-  await page.getByText('1 row to write').waitFor();
+  await page.getByText('1 row to save').waitFor();
   await page.getByRole('link', { name: 'Settings' }).click();
   const asked = page.waitForEvent('dialog');
   void page.evaluate(() => location.reload());
   await (await asked).dismiss();
   await page.getByRole('link', { name: 'Data', exact: true }).click();
-  await page.getByText('1 row to write').waitFor();
+  await page.getByText('1 row to save').waitFor();
   check();
 });

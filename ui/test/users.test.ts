@@ -30,7 +30,7 @@ test('an account is created, changed, dropped, restored and erased', async () =>
   await dora.sql('EXPORT USER DATA').catch(() => undefined);
   await assertAccessible(page, 'detail');
   await panel.getByRole('button', { name: 'Drop user' }).click();
-  await dialog.getByText('For 30 days everything is kept').waitFor();
+  await dialog.getByText('The account can be restored for 30 days').waitFor();
   await act('Drop user');
   await panel.getByRole('button', { name: 'Restore' }).click();
   await act('Restore');
@@ -38,7 +38,7 @@ test('an account is created, changed, dropped, restored and erased', async () =>
 
   await panel.getByRole('button', { name: 'Erase now' }).click();
   assert.ok(await dialog.getByRole('button', { name: 'Erase now' }).isDisabled());
-  await dialog.getByLabel("Type o'dora to go on").fill("o'dora");
+  await dialog.getByLabel("Type o'dora to confirm").fill("o'dora");
   await act('Erase now');
   await page.getByRole('link', { name: "o'dora" }).waitFor({ state: 'detached' });
   check();
@@ -57,10 +57,10 @@ test('a user data export can be downloaded', async () => {
 longTest('an administrator ends the session of another user', async () => {
   const gina = await server.createUser('gina');
   const { page, check } = await enter(server, 'users/gina');
-  const sessions = page.getByRole('table', { name: 'Logged in' });
+  const sessions = page.getByRole('table', { name: 'Sessions' });
   await sessions.getByRole('row', { name: /node 127\.0\.0\.1/ }).getByRole('button', { name: 'End session' }).click();
   await page.getByRole('dialog').getByRole('button', { name: 'End session' }).click();
-  await page.getByText('Nowhere').waitFor();
+  await page.getByText('No active sessions').waitFor();
   assert.equal((await gina.post('/v1/api/sql', { sql: 'SELECT 1' })).status, 401);
   check();
 });

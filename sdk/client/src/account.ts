@@ -203,7 +203,7 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
 }
 
 function refuse(): never {
-  throw new KalamError('INVALID_INPUT', 'requires a client made without `auth` or `authProvider`');
+  throw new KalamError('INVALID_INPUT', 'requires a client without `auth` or `authProvider`');
 }
 
 /** Returns the account methods for a client that has credentials. Only `login()` without an argument works. */

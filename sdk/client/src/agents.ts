@@ -290,7 +290,7 @@ export function createAgents(client: { readonly [core]: Core }, { user }: Agents
   async function lastKept(token: string, options?: RequestOptions): Promise<string> {
     const found = (await keptUntil(options)).find(({ tokenId, name }) => token === tokenId || token === name);
     if (!found) {
-      throw new KalamError('NOT_FOUND', `There is no token ${quote(token)}. For one that was dropped, give \`since\``);
+      throw new KalamError('NOT_FOUND', `token ${quote(token)} not found; pass \`since\` if it was dropped`);
     }
     return found.since;
   }

@@ -200,7 +200,7 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
     async login() {
       const found = await credentials();
       if (found.type !== 'basic') {
-        throw new KalamError('INVALID_INPUT', 'login() needs a user and a password: Auth.basic(user, password)');
+        throw new KalamError('INVALID_INPUT', 'login() requires Auth.basic(user, password)');
       }
       const answer = await logIn(found);
       keep(answer.access_token, JSON.stringify(found));

@@ -44,7 +44,7 @@ export const isAway = ({ retryable, status }: KalamError): boolean =>
   retryable && (status === 0 || isGatewayError(status));
 
 export const aborted = (signal: AbortSignal) =>
-  new KalamError('ABORTED', 'The call was aborted', { cause: signal.reason });
+  new KalamError('ABORTED', 'the call was aborted', { cause: signal.reason });
 
 /** Resolves after `ms` milliseconds, or rejects when the signal is aborted. */
 export function pause(ms: number, signal?: AbortSignal): Promise<void> {
@@ -97,7 +97,7 @@ export function encode(value: unknown): string {
 export const toParams = (params: readonly unknown[]): Promise<unknown[]> => Promise.all(params.map(async (given, i) => {
   const value = await given;
   if (value === undefined) {
-    throw new KalamError('INVALID_INPUT', `The value of $${i + 1} is undefined: null stands for NULL`);
+    throw new KalamError('INVALID_INPUT', `parameter $${i + 1} is undefined; use null for NULL`);
   }
   if ([Blob, ArrayBuffer, DataView, Uint8Array].some((type) => value instanceof type)) {
     return { type: 'Buffer', data: new Uint8Array(await new Blob([value as Blob]).arrayBuffer()) };
@@ -173,7 +173,7 @@ async function send<T>(url: string, body: unknown, options: PostOptions): Promis
     }
     // Node's message is only "fetch failed", and the actual reason is in `cause`.
     const { cause: deeper, message } = cause as Error & { cause?: Error };
-    throw new KalamError('NETWORK', `No answer from ${url}: ${deeper?.message || message}`, { cause, retryable: true });
+    throw new KalamError('NETWORK', `cannot reach ${url}: ${deeper?.message || message}`, { cause, retryable: true });
   }
   let answer: unknown;
   try {

@@ -41,16 +41,16 @@ export class NodeSocket {
     };
     this.request = (url.startsWith('wss:') ? https : http)(url.replace(/^ws/, 'http'), { headers });
     this.request.on('error', (error) => this.end(1006, error.message));
-    this.request.on('response', (r) => this.end(1006, `the server answered ${r.statusCode}`));
+    this.request.on('response', (r) => this.end(1006, `unexpected status ${r.statusCode}`));
     this.request.on('upgrade', (response, stream: Socket, head) => {
       if (response.headers['sec-websocket-accept'] !== accept) {
-        return this.end(1006, 'the answer is not that of a WebSocket server');
+        return this.end(1006, 'invalid WebSocket handshake response');
       }
       this.stream = stream;
       stream.on('data', (chunk: Buffer) => this.read(chunk));
       stream.on('error', (error) => this.end(1006, error.message));
-      stream.on('close', () => this.end(1006, 'the connection was cut'));
-      stream.on('end', () => this.end(1006, 'the connection was cut'));
+      stream.on('close', () => this.end(1006, 'connection closed'));
+      stream.on('end', () => this.end(1006, 'connection closed'));
       this.onopen?.();
       this.read(head);
     });

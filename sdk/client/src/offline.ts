@@ -103,7 +103,7 @@ function attachQueue(
   async function add(statements: SqlRequest, key: string, row?: RowWrite, refusal?: Stored): Promise<void> {
     const write = await toStored(await who(), key, statements, namespace, row);
     if (outbox.waiting().length >= MOST) {
-      throw new KalamError('QUEUE_FULL', `${MOST} writes wait already`);
+      throw new KalamError('QUEUE_FULL', `${MOST} writes are queued`);
     }
     await outbox.change([...(refusal ? [{ key: refusal.key }] : []), { key, write }], 'strict');
   }
@@ -194,14 +194,14 @@ function attachQueue(
       const mine = outbox.all().filter((write) => write.user === user);
       await rows.clear(user);
       await database.write('user', undefined);
-      const error = new KalamError('DISCARDED', 'Its writer has logged out');
+      const error = new KalamError('DISCARDED', 'the user has logged out');
       await outbox.change(mine.map(({ key, id }) => ({ key, id, error: packed(error) })), 'strict');
       mine.filter((write) => !write.error).forEach((write) => tell(onConflict, write, error));
       outbox.user = outbox.user === user ? undefined : outbox.user;
     },
 
     discard: ({ key }) =>
-      outbox.change([{ key, error: packed(new KalamError('DISCARDED', 'The write was discarded')) }]),
+      outbox.change([{ key, error: packed(new KalamError('DISCARDED', 'the write was discarded')) }]),
 
     async retry(write, changes) {
       const refusal = outbox.refused().find(({ key }) => key === write.key);
@@ -209,7 +209,7 @@ function attachQueue(
         return; // another tab has already retried or discarded it
       }
       if (changes && !refusal.row) {
-        throw new KalamError('INVALID_INPUT', 'Only the write of a single row has values that can be changed');
+        throw new KalamError('INVALID_INPUT', '`changes` requires a single-row write');
       }
       const key = newKey();
       const { row: old, request } = refusal;

@@ -122,7 +122,7 @@ export function createSocket(
 
   function enter(next: SocketState, afterMs?: number, then?: () => void): void {
     if (!transitions[state].includes(next)) {
-      throw new Error(`A socket that is ${state} cannot become ${next}`);
+      throw new Error(`invalid state change: ${state} to ${next}`);
     }
     if (state === 'idle' || next === 'idle') {
       watchPage(state === 'idle');
@@ -140,7 +140,7 @@ export function createSocket(
       if (mine === current) {
         token = next;
         url = servers.url;
-        enter('joining', joinMs(), () => leave('The server does not answer'));
+        enter('joining', joinMs(), () => leave('server not responding'));
         wire = dial(url);
       }
     } catch (error) {
@@ -162,7 +162,7 @@ export function createSocket(
           drop();
           wire = made;
           url = to;
-          enter('joining', joinMs(), () => leave('The server does not answer'));
+          enter('joining', joinMs(), () => leave('server not responding'));
         }
         try {
           receive(text);
@@ -241,7 +241,7 @@ export function createSocket(
     const everyMs = options.pingIntervalMs ?? 5000;
     if (askedAt && Date.now() - askedAt > patience * everyMs) {
       patience *= 2; // the server may be busy with a slow query of this client, which the next connection restarts
-      return leave('The server does not answer');
+      return leave('server not responding');
     }
     enter('open', everyMs || MINUTE / 2, tick);
     if (Date.now() > renewAt) {
@@ -303,7 +303,7 @@ export function createSocket(
     } else {
       enter('waiting', delayMs ?? backoffMs() * (0.5 + Math.random() / 2), open);
       attempts++;
-      log(options, LogLevel.Warn, `${message}. Connecting again`);
+      log(options, LogLevel.Warn, `${message}; reconnecting`);
       if (wasOpen) {
         events.lost();
       } else {
@@ -341,7 +341,7 @@ export function createSocket(
   // has received nothing for two ping intervals.
   function wake(): void {
     if (state === 'open' && Date.now() - heardAt > 2 * (options.pingIntervalMs || 5000)) {
-      lose('The connection was silent', undefined, 0);
+      lose('connection timed out', undefined, 0);
     } else if (state === 'waiting') {
       void open();
     }

@@ -8,7 +8,7 @@ import type { SqlRequest } from './messages.js';
 export function tableParts(table: string): string[] {
   const parts = [...table.matchAll(/(?:^|\.)(?:"((?:[^"]|"")+)"|([\p{L}\d_$]+))/gu)];
   if (parts.length < 1 || parts.length > 2 || parts.map(([part]) => part).join('') !== table) {
-    throw new TypeError(`Not the name of a table: ${table}`);
+    throw new TypeError(`invalid table name: ${table}`);
   }
   return parts.map(([, quoted, plain]) => quoted?.replaceAll('""', '"') ?? plain!.toLowerCase());
 }
@@ -44,7 +44,7 @@ function orderTerms(orderBy: string, reverse: boolean): string {
   return orderBy.split(',').map((text) => {
     const [, column, direction = 'asc'] = TERM.exec(text) ?? [];
     if (!column) {
-      throw new TypeError(`orderBy takes columns, each with ASC or DESC: ${orderBy}`);
+      throw new TypeError(`orderBy must list columns with ASC or DESC: ${orderBy}`);
     }
     return `${column} ${(direction.toLowerCase() === 'desc') === reverse ? 'ASC' : 'DESC'}`;
   }).join(', ');
@@ -54,7 +54,7 @@ export function selectFrom(table: string, { where = {}, orderBy, limit, last }: 
   const params: unknown[] = [];
   const conditions = Object.entries(where).map(([column, value]) => {
     if (value === undefined) {
-      throw new TypeError(`where.${column} is undefined; null stands for NULL`);
+      throw new TypeError(`where.${column} is undefined; use null for NULL`);
     }
     if (value === null) {
       return `${quote(column)} IS NULL`;
@@ -66,7 +66,7 @@ export function selectFrom(table: string, { where = {}, orderBy, limit, last }: 
   const order = orderBy ?? (reverse ? '_seq' : undefined);
   const most = last ?? limit;
   if (most !== undefined && !(Number.isInteger(most) && most >= 0)) {
-    throw new TypeError(`Not a number of rows: ${most}`);
+    throw new TypeError(`invalid row limit: ${most}`);
   }
   const sql = `SELECT *, _seq FROM ${quoteTable(table)}` +
     (conditions.length > 0 ? ` WHERE ${conditions.join(' AND ')}` : '') +

@@ -335,15 +335,15 @@ export function createWatch<T>(
 
   async function write(kind: RowWrite['kind'], given: object, target?: Target): Promise<Watched<T> | undefined> {
     if (!table) {
-      throw new KalamError('INVALID_INPUT', 'Which table? Name it with `table`');
+      throw new KalamError('INVALID_INPUT', 'writes need the `table` option');
     }
     const $key = typeof target === 'object' ? target.$key : target?.toString();
     if (kind !== 'insert' && $key === undefined) {
-      throw new KalamError('INVALID_INPUT', `${kind} takes a row of the watch, or its key`);
+      throw new KalamError('INVALID_INPUT', `${kind} requires a watched row or its key`);
     }
     const names = rows.keys.length > 0 ? rows.keys : keys;
     if (kind !== 'insert' && !selects(sql, names)) {
-      throw new KalamError('INVALID_INPUT', `${kind} needs rows with the key of ${table}`);
+      throw new KalamError('INVALID_INPUT', `${kind} requires the key columns of ${table}`);
     }
     const values: Row = Object.fromEntries(Object.entries(toColumnValues(given)).filter(([name]) =>
       !isSystem(name) && !(kind === 'update' && rows.keys.includes(name))));
@@ -370,7 +370,7 @@ export function createWatch<T>(
       const before = await earlier?.catch(() => undefined);
       const change = describe(before && (writtenRow(before) ?? undefined));
       if (change.after) {
-        throw new KalamError('NOT_FOUND', `There is no row with the key ${$key}`);
+        throw new KalamError('NOT_FOUND', `no row has the key ${$key}`);
       }
       return source.run(rowRequest(change), { idempotencyKey: id }); // the idempotency key makes retries safe
     }

@@ -32,7 +32,7 @@ export function streamOptions(client: { readonly [core]: Core }, path: string | 
   const parts = typeof path === 'string' ? path.split('/') : ['into', path.table, path.column, String(path.key)];
   if (parts.some((part) => /^\.{0,2}$/.test(part))) {
     // URLs resolve dot segments, even percent-encoded ones, which would send the user's token to a different route.
-    throw new TypeError(`No part of a stream's path may be empty, "." or "..": ${parts.join('/')}`);
+    throw new TypeError(`stream path has an empty, "." or ".." segment: ${parts.join('/')}`);
   }
   return {
     url: `${servers.url}/v1/streams/${parts.map(encodeURIComponent).join('/')}`,

@@ -225,7 +225,7 @@ export function createConnection(servers: Servers, options: SocketOptions, token
         return shared.lastSeq;
       },
       stop() {
-        listener.refused(new KalamError('ABORTED', 'The subscription was ended'));
+        listener.refused(new KalamError('ABORTED', 'subscription was stopped'));
         if (shared.listeners.delete(listener) && shared.listeners.size === 0) {
           all.delete(shared.id);
           if (socket.state === 'open') {
@@ -259,7 +259,7 @@ export function createConnection(servers: Servers, options: SocketOptions, token
     },
     close() {
       socket.close();
-      endAll(new KalamError('DISCONNECTED', 'The client was disconnected'));
+      endAll(new KalamError('DISCONNECTED', 'the client was disconnected'));
     },
   };
 }

@@ -1,8 +1,8 @@
 // `@kalamdb/client/wasm`: a stub that lets the imports of older applications resolve. The client uses no WebAssembly.
 
 function refuse(): never {
-  throw new Error("There is no WebAssembly in this client: use `import { createClient } from '@kalamdb/client'`, " +
-    'which has every call and needs no initialization');
+  throw new Error("this client has no WebAssembly: use `import { createClient } from '@kalamdb/client'`, " +
+    'which has all methods and needs no initialization');
 }
 
 export class KalamClient {

@@ -45,7 +45,7 @@ export interface WatchCalls<S extends Tables<S> = AnyTables> {
 const IDLE: Snapshot<never> = { status: 'idle', rows: [] };
 
 async function refuse(): Promise<never> {
-  throw new KalamError('INVALID_INPUT', 'There is no query yet');
+  throw new KalamError('INVALID_INPUT', 'the query is null');
 }
 
 const idle: Watch<never> = {
@@ -69,7 +69,7 @@ function toQuestion(source: string, query: WatchQuery = [], table?: string): Que
     return { ...selectFrom(source.trim(), isList ? {} : (query as TableQuery)), table: source.trim() };
   }
   if (!isList) {
-    throw new TypeError('The values of a SELECT are a list');
+    throw new TypeError('SQL parameters must be an array');
   }
   const [only, more] = source.matchAll(/\b(?:from|join)\s+((?:"[^"]+"|[\p{L}\d_$.])+)/giu);
   const limit = Number(/\blimit\s+(\d+)\s*;?\s*$/i.exec(source)?.[1] ?? NaN);

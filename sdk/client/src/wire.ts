@@ -64,7 +64,7 @@ export function openWire(url: string, compressed: boolean, events: WireEvents): 
     socket.onmessage = (event: MessageEvent<string | ArrayBuffer>) => receive(event.data);
     // If connecting fails, Node 22 fires only an error event, which has no code.
     socket.onerror = socket.onclose = ({ code = 1006, reason }: Partial<CloseEvent>) =>
-      lose(reason || 'The connection was lost', code);
+      lose(reason || 'connection lost', code);
   }
 
   start().catch((error: Error) => lose(error.message));

@@ -147,7 +147,7 @@ export async function runConsumer<T = Record<string, unknown>>(options: RunConsu
     maxAttempts: Infinity, jitterRatio: 0.5, shouldRetry: (error: unknown) => hasWorked || mayPass(error),
     ...options.connectionRetry,
   };
-  const { onConnectionRetry = ({ error }) => console.warn(`${options.name}: ${error}. Connecting again`) } = options;
+  const { onConnectionRetry = ({ error }) => console.warn(`${options.name}: ${error}; reconnecting`) } = options;
   const work = createWork(options);
   for (let attempt = 1; !stopSignal?.aborted; attempt++) {
     const consumer = client.consumer<T>({
@@ -230,7 +230,7 @@ function createWork<T>(options: RunConsumerOptions<T>): (held: ConsumeContext<T>
   const { runKeyFactory = ({ message: m }) => [name, m.topic, m.partition_id, m.offset].join(':') } = options;
   const { onError = ({ runKey, error }) => console.error(`${runKey}:`, error) } = options;
   const { onRetry = ({ runKey, error }) =>
-    void (isAway(error) && console.warn(`${runKey}: ${error}. Trying again`)) } = options;
+    void (isAway(error) && console.warn(`${runKey}: ${error}; retrying`)) } = options;
   const parse = options.changeParser ?? options.rowParser ?? rowOf;
   const handle = createHandler(options);
   const query: typeof client.query = (...call) => client.query(...call);
@@ -264,7 +264,7 @@ function createWork<T>(options: RunConsumerOptions<T>): (held: ConsumeContext<T>
           ack: async () => void (settled || await settle(ack())),
           once: async (work) => {
             if (settled) {
-              throw new Error('The message is acknowledged already');
+              throw new Error('the message is already acknowledged');
             }
             await settle(once(work));
           },

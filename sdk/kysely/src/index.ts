@@ -33,11 +33,11 @@ export function kalamDialect(client: Queryable): Dialect {
         { rows: [], numAffectedRows: BigInt(result?.row_count ?? 0) };
     },
     async *streamQuery() {
-      throw new Error('Answers come whole: use execute(), or a live query of the client');
+      throw new Error('streaming is not supported; use execute() or a live query');
     },
   };
   const refuse = async () => {
-    throw new Error('A transaction may have to run again, which Kysely cannot do: use client.transaction((tx) => …) ' +
+    throw new Error('cannot retry a Kysely transaction after a conflict; use client.transaction((tx) => …) ' +
       'with a new Kysely({ dialect: kalamDialect(tx) })');
   };
   const nothing = async () => undefined;

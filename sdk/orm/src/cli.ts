@@ -7,20 +7,20 @@ import { generateSchema, type GenerateOptions } from './generate.js';
 
 const usage = `kalamdb-orm --password PASSWORD [OPTION...]
 
-  --url URL                          the server: $KALAMDB_URL, http://localhost:8080
-  --user USER                        $KALAMDB_USER, admin
-  --password PASSWORD                $KALAMDB_PASSWORD
-  --out FILE                         schema.ts; - is the standard output
-  --namespace NAME[,NAME...]         only tables of these; may be given several times
-  --include-system                   also those of the system
-  --include-system-columns [NAMES]   also _seq and _deleted, or the ones that are named
-  --bigint-mode MODE                 what a BIGINT is: string, bigint or number
-  --no-type-aliases                  tables alone, without types of their rows
+  --url URL                          default: $KALAMDB_URL or http://localhost:8080
+  --user USER                        default: $KALAMDB_USER or admin
+  --password PASSWORD                default: $KALAMDB_PASSWORD
+  --out FILE                         default: schema.ts; - for stdout
+  --namespace NAME[,NAME...]         only these namespaces; repeatable
+  --include-system                   include system tables
+  --include-system-columns [NAMES]   include _seq and _deleted, or only NAMES
+  --bigint-mode MODE                 BIGINT type: string, bigint or number
+  --no-type-aliases                  omit the type aliases for rows
 `;
 
 function choose<const T extends string>(option: string, given: string, choices: readonly T[]): T {
   if (!choices.includes(given as T)) {
-    throw new Error(`Unsupported ${option}: '${given}'; there are ${choices.join(', ')}`);
+    throw new Error(`unsupported ${option} "${given}"; expected ${choices.join(', ')}`);
   }
   return given as T;
 }
@@ -50,7 +50,7 @@ async function main(args: string[]): Promise<void> {
     return;
   }
   if (!values.password) {
-    throw new Error('A password is needed: --password or KALAMDB_PASSWORD');
+    throw new Error('--password or KALAMDB_PASSWORD is required');
   }
   const columns = values['include-system-columns'];
   const options: GenerateOptions = {

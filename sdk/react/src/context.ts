@@ -20,7 +20,7 @@ export function KalamProvider({ client, children }: KalamProviderProps): ReactEl
 export function useKalamClient(given?: Client): Client {
   const client = useContext(Context);
   if (!(given ?? client)) {
-    throw new Error('There is no client: put the component into a <KalamProvider client={…}>');
+    throw new Error('no client; wrap the component in <KalamProvider client={…}>');
   }
   return given ?? client!;
 }

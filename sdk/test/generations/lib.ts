@@ -16,7 +16,7 @@ export async function runProgram(
   const waiting = new Set<() => void>();
   function until(match: (shown: unknown) => boolean): Promise<void> {
     return new Promise((done, fail) => {
-      const timer = setTimeout(() => fail(new Error(`never: ${match}; shown: ${JSON.stringify(shown)}`)), 10_000);
+      const timer = setTimeout(() => fail(new Error(`timed out on ${match}; shown: ${JSON.stringify(shown)}`)), 10_000);
       const look = () => {
         if (shown.some(match)) {
           clearTimeout(timer);

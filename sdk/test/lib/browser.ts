@@ -19,7 +19,7 @@ function findChromium(): string {
       // Try the next directory.
     }
   }
-  throw new Error('chromium-headless-shell is not on PATH: scripts/setup.sh test installs it');
+  throw new Error('chromium-headless-shell is not on PATH; install it with scripts/setup.sh test');
 }
 
 export async function openBrowser(): Promise<Browser> {

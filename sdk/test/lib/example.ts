@@ -19,7 +19,7 @@ export async function startExample(name: string, server: Server, settings: NodeJ
   const stop = () => void (isRunning() && process.kill(-child.pid!));
   let text = '';
   const url = await new Promise<string>((done, fail) => {
-    child.on('exit', () => fail(new Error(`${name} has ended without a page: ${text}`)));
+    child.on('exit', () => fail(new Error(`${name} exited before printing its URL: ${text}`)));
     child.stdout!.setEncoding('utf8').on('data', (more: string) => {
       const [, named] = /^open (\S+) /m.exec(text += more) ?? [];
       void (named && done(named));

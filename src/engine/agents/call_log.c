@@ -74,7 +74,7 @@ enum kl_rc kl__call_decode(struct kl_slice record, int64_t id, struct kl__logged
     ret->dropped = kl_read_varint(&r);
     bool good = !r.failed && format == FORMAT && ret->state >= KL__CALL_BEGUN && ret->state <= KL__CALL_REFUSED &&
                 ret->token_id.len <= KL_AGENT_ID_BYTES && ret->token_name.len <= KL_AGENT_NAME_MAX;
-    return good ? KL_OK : kl_fail(err, KL_E_CORRUPT, "a record of the log of calls is damaged");
+    return good ? KL_OK : kl_fail(err, KL_E_CORRUPT, "a record in the call log is corrupt");
 }
 
 static struct kl_slice make_key(struct kl_key *k, const struct kl_scope *scope, char kind, struct kl_slice rest) {
@@ -111,7 +111,7 @@ static enum kl_rc get_numbers(struct log *l, struct kl_slice key, uint64_t *numb
     for (size_t i = 0; i < n; i++) {
         numbers[i] = kl_read_varint(&r);
     }
-    return known && !r.failed ? KL_OK : kl_fail(err, KL_E_CORRUPT, "a record of the log of calls is damaged");
+    return known && !r.failed ? KL_OK : kl_fail(err, KL_E_CORRUPT, "a record in the call log is corrupt");
 }
 
 static void put_numbers(struct log *l, struct kl_slice key, const uint64_t *numbers, size_t n) {
@@ -207,8 +207,8 @@ static enum kl_rc make_room(struct log *l, struct kl_err *err) {
         return KL_OK;
     }
     return kl_fail(err, KL_E_BUDGET,
-        "The agents of this user have filled the log of their calls (%d MiB) within a day, and no call runs unlogged. "
-        "It has room again in %lld min",
+        "the user's agents have filled the call log (%d MiB) within one day, and every call must be logged; try again "
+        "in %lld min",
         (int)(LOG_BYTES >> 20), (long long)KL_MAX(kl_snowflake_ms(x.next_id) - x.before_ms, (int64_t)0) / 60000 + 1);
 }
 
@@ -246,7 +246,7 @@ enum kl_rc kl__call_put(struct kl__call_note *n, struct kl__writer *w, struct kl
     struct log l;
     kl_err_clear(&n->refusal);
     if (kl__is_erased_since(w->engine, n->user, n->begun_ns)) {
-        return kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' was dropped", KL_FMT(n->user));
+        return kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(n->user));
     }
     KL_TRY(open_log(&l, n->user, w, s, err));
     KL_TRY(get_usage(&l, make_key(&usage, &l.scope, 't', c.token_id), &n->usage, err));
@@ -267,7 +267,7 @@ enum kl_rc kl__call_put(struct kl__call_note *n, struct kl__writer *w, struct kl
             KL_TRY(make_room(&l, err));
         }
     } else {
-        return rc == KL_E_NOT_FOUND ? kl_fail(err, rc, "The log of this user's calls was erased meanwhile") : rc;
+        return rc == KL_E_NOT_FOUND ? kl_fail(err, rc, "the user's call log was erased during the call") : rc;
     }
     check_reads(n, &c, had.rows_read);
     n->usage.reads += c.rows_read - had.rows_read;

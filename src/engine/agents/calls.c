@@ -67,7 +67,7 @@ static void finish_note(struct kl_task *t) {
     c->rc = p->cmd.rc != KL_OK ? p->cmd.rc : p->note.refusal.rc;
     if (p->cmd.rc != KL_OK && !begins && c->writes) {
         /* the write has already happened, so the call must not appear to have failed */
-        kl_log_warn("calls", "the end of call %lld was not logged: %s", (long long)c->id, c->err.msg);
+        kl_log_warn("calls", "could not log the end of call %lld: %s", (long long)c->id, c->err.msg);
         c->rc = KL_OK;
     }
     uint64_t max = c->session->agent->max_reads;
@@ -90,7 +90,8 @@ static void return_note(struct posted *p, enum kl_rc rc) {
 }
 
 static void refuse_note(struct posted *p, enum kl_rc rc) {
-    return_note(p, kl_fail(&p->cmd.err, rc, "The server is overloaded or stops, and cannot log the call: try again"));
+    return_note(p, kl_fail(&p->cmd.err, rc,
+                       "could not log the call, because the server is overloaded or shutting down; try again"));
 }
 
 /* Forwards the event to the leader, waits for the response, and posts the result to the event loop. Runs on a pool

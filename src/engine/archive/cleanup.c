@@ -155,7 +155,7 @@ void kl__cleanup_start(struct kl_engine *e, uint32_t table, const struct kl_cat 
     struct kl__job_request r = {
         .kind = "cleanup", .table = table, .parameters = kl_slice_str(parameters), .key = kl_slice_str(key)};
     if (!kl__job_adopt(e->jobs, id, &r)) {
-        kl_log_warn(TARGET, "what dropped table or index %u left is removed at the next start", table);
+        kl_log_warn(TARGET, "the data of dropped table or index %u will be removed at the next startup", table);
     }
 }
 

@@ -129,7 +129,7 @@ void kl__flush_look(struct kl_engine *e) {
     kl_cat_release(cat);
     kl__garbage_sweep(e, 0);
     if (rc != KL_OK && !e->stopping) {
-        kl_log_warn(TARGET, "automatic flushes wait until the next look: %s", err.msg);
+        kl_log_warn(TARGET, "automatic flushes are postponed until the next check: %s", err.msg);
     }
 }
 

@@ -86,7 +86,7 @@ enum kl_rc kl__gc_horizon_read(struct kl_engine *e, struct kl_slice key, struct 
     struct horizon h = {.seq = (int64_t)kl_read_le64(&v)};
     h.swept = version == 1 ? h.seq : (int64_t)kl_read_le64(&v);
     if (k.failed || v.failed || version < 1 || version > 2) {
-        return kl_fail(err, KL_E_CORRUPT, "a retention record is damaged");
+        return kl_fail(err, KL_E_CORRUPT, "a retention record is corrupt");
     }
     raise_horizon(e, table, h);
     return KL_OK;
@@ -197,7 +197,7 @@ void kl__retention_sweep(struct kl_engine *e) {
         }
     }
     if (rc != KL_OK) {
-        kl_log_error(TARGET, "old tombstones stay for now: %s", err.msg);
+        kl_log_error(TARGET, "could not remove old tombstones: %s", err.msg);
     }
     kl_cat_release(cat);
 }

@@ -28,13 +28,13 @@ enum kl_rc kl__segment_build_ended(const struct kl__segment_build *m, enum kl_rc
     struct kl_cat *cat = kl_catalog_acquire(m->engine->o.catalog);
     bool there = m->table != NULL && kl_cat_table_by_id(cat, m->table->id) != NULL;
     kl_cat_release(cat);
-    return there ? rc : kl_fail(err, KL_E_CANCELLED, "The table was dropped");
+    return there ? rc : kl_fail(err, KL_E_CANCELLED, "the table was dropped");
 }
 
 enum kl_rc kl__segment_build_refresh(struct kl__segment_build *m, struct kl_err *err) {
     struct kl_table *t = kl_catalog_table(m->engine->o.catalog, m->table->id);
     if (t == NULL) {
-        return kl_fail(err, KL_E_NOT_FOUND, "table %s was dropped meanwhile", m->table->qualified.ptr);
+        return kl_fail(err, KL_E_NOT_FOUND, "table \"%s\" was dropped concurrently", m->table->qualified.ptr);
     }
     kl_table_unref(m->table);
     m->table = t;
@@ -77,14 +77,15 @@ enum kl_rc kl__segment_build_scan(struct kl__segment_build *m, struct kl_snapsho
 enum kl_rc kl__segment_build_may_commit(
     const struct kl__segment_build *m, const struct kl__writer *w, struct kl_err *err) {
     if (kl_cat_table_by_id(w->cat, m->table->id) == NULL) {
-        return kl_fail(err, KL_E_NOT_FOUND, "table %s was dropped meanwhile", m->table->qualified.ptr);
+        return kl_fail(err, KL_E_NOT_FOUND, "table \"%s\" was dropped concurrently", m->table->qualified.ptr);
     }
     if (m->segment.path != NULL && m->first_id != m->engine->first_id) {
         /* another leader may have removed the file as garbage */
-        return kl_fail(err, KL_E_IO, "the lead of the cluster has moved meanwhile");
+        return kl_fail(err, KL_E_IO, "the cluster's leader changed while the segment was being written");
     }
     bool known = m->segment.path == NULL || kl_cat_storage(w->cat, kl_slice_str(m->segment.storage_id)) != NULL;
-    return known ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "storage '%s' was dropped meanwhile", m->segment.storage_id);
+    return known ? KL_OK
+                 : kl_fail(err, KL_E_NOT_FOUND, "storage \"%s\" was dropped concurrently", m->segment.storage_id);
 }
 
 void kl__segment_build_put(struct kl__segment_build *m, struct kl__shard *s, int64_t last_seq) {
@@ -236,7 +237,7 @@ void kl__manifest_write(const struct kl__partition *p, bool only_folder, struct 
     struct kl_err err;
     kl_err_clear(&err);
     if (put_manifest(p, only_folder, arena, &json, &err) != KL_OK) {
-        kl_log_warn(TARGET, "the manifest of table %s was not written: %s", p->table->qualified.ptr, err.msg);
+        kl_log_warn(TARGET, "could not write the manifest of table \"%s\": %s", p->table->qualified.ptr, err.msg);
     }
     kl_buf_deinit(&json);
 }

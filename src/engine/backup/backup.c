@@ -102,7 +102,7 @@ static enum kl_rc write_namespaces(struct job *j, struct kl_backup_about *about,
     }
     about->holds = names;
     if (about->n_holds == 0) {
-        return kl_fail(err, KL_E_NOT_FOUND, "Namespace '%.*s' does not exist any more", KL_FMT(j->subject.ns));
+        return kl_fail(err, KL_E_NOT_FOUND, "namespace \"%.*s\" no longer exists", KL_FMT(j->subject.ns));
     }
     return KL_OK;
 }
@@ -147,7 +147,7 @@ static enum kl_rc write_users(struct job *j, struct kl_err *err) {
     }
     KL_TRY(kl_iter_end(it, rc, err));
     if (!any && !is_whole(j)) {
-        return kl_fail(err, KL_E_NOT_FOUND, "no user matches '%.*s'", KL_FMT(j->subject.users));
+        return kl_fail(err, KL_E_NOT_FOUND, "no user matches \"%.*s\"", KL_FMT(j->subject.users));
     }
     return KL_OK;
 }
@@ -289,7 +289,7 @@ static bool was_made(const struct job *j, const struct kl_backup_rules *rules) {
         strcmp(list.job, kl__job_id(j->job)) != 0) {
         return false;
     }
-    kl__job_say(j->job, "Backed up before the server ended, in %s%s", j->subject.path, at_node(j, list.node, node));
+    kl__job_say(j->job, "Backed up before the server stopped, in %s%s", j->subject.path, at_node(j, list.node, node));
     return true;
 }
 

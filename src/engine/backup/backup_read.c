@@ -25,9 +25,9 @@ enum kl_rc kl__backup_definitions(struct kl_backup *b, kl__visit_definition *vis
     enum kl_rc rc;
     while ((rc = kl_backup_next(in, &bytes, err)) == KL_OK) {
         if (!read_definition(bytes, &d)) {
-            rc = kl_fail(err, KL_E_CORRUPT, "The backup is damaged: a definition is too short");
+            rc = kl_fail(err, KL_E_CORRUPT, "the backup is corrupt: a definition is too short");
         } else if (d.file > kl_backup_n_files(b)) {
-            rc = kl_fail(err, KL_E_CORRUPT, "The backup is damaged: the rows of a table are missing");
+            rc = kl_fail(err, KL_E_CORRUPT, "the backup is corrupt: the rows of a table are missing");
         } else {
             if ((d.kind == KL__BACKUP_TABLE || d.kind == KL__BACKUP_TOPIC) && n_ids < about->n_ids) {
                 d.id = about->ids[n_ids++];

@@ -36,8 +36,8 @@ static enum kl_rc put_record(struct dump *d, struct kl_err *err) {
 static enum kl_rc put_row(struct dump *d, struct kl_slice rest, struct kl_slice value, struct kl_err *err) {
     struct kl_row_head head;
     if (kl_row_head(value, kl_key_row_seq(rest), &head) != KL_OK) {
-        return kl_fail(err, KL_E_CORRUPT, "row %lld of table %s cannot be read: its bytes are damaged",
-            (long long)kl_key_row_seq(rest), d->table->qualified.ptr);
+        return kl_fail(err, KL_E_CORRUPT, "row %lld of table %s is corrupt", (long long)kl_key_row_seq(rest),
+            d->table->qualified.ptr);
     }
     kl_buf_u8(&d->record, KL__BACKUP_ROW);
     kl_buf_le64(&d->record, (uint64_t)head.seq);
@@ -68,7 +68,7 @@ static enum kl_rc copy_file(struct dump *d, const struct original *s, uint32_t *
     }
     if (rc != KL_OK && rc != KL_E_CANCELLED) {
         kl_err_prefix(
-            err, "%s %s of table %s in storage '%s'", s->kind, s->path, d->table->qualified.ptr, s->storage_id);
+            err, "%s %s of table %s in storage \"%s\"", s->kind, s->path, d->table->qualified.ptr, s->storage_id);
     }
     return rc;
 }
@@ -81,8 +81,7 @@ static enum kl_rc put_segment(struct dump *d, struct kl_slice rest, struct kl_sl
     if (!kl_slice_eq(value, KL__NO_SEGMENT)) {
         kl_arena_reset(&d->arena);
         if (kl_segment_decode(value, last, &d->arena, &s) != KL_OK) {
-            return kl_fail(
-                err, KL_E_CORRUPT, "the record of a segment of table %s is damaged", d->table->qualified.ptr);
+            return kl_fail(err, KL_E_CORRUPT, "a segment record of table %s is corrupt", d->table->qualified.ptr);
         }
         KL_TRY(
             copy_file(d, &(struct original){"archived file", s.storage_id, s.path, s.bytes, s.checksum}, &file, err));

@@ -70,7 +70,7 @@ static enum kl_rc place_in(const struct kl_engine *e, const struct kl_storage *s
     const struct kl_backup_rules *rules, char ret[KL_BACKUP_PATH_MAX], struct kl_err *err) {
     char *folder = NULL;
     if (path.len == 0) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "A backup needs a path of its own in storage '%s'", s->id);
+        return kl_fail(err, KL_E_INVALID_INPUT, "a backup in storage \"%s\" requires a non-empty path", s->id);
     }
     if (strcmp(s->type, "filesystem") == 0) {
         folder = kl_xprintf("%s/%.*s", kl__storage_base(e, s), KL_FMT(path));
@@ -80,7 +80,7 @@ static enum kl_rc place_in(const struct kl_engine *e, const struct kl_storage *s
     }
     int n = snprintf(ret, KL_BACKUP_PATH_MAX, SCHEME "%s/%.*s", s->id, KL_FMT(path));
     if (n >= KL_BACKUP_PATH_MAX) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "The path of a backup may have %d bytes", KL_BACKUP_PATH_MAX - 1);
+        return kl_fail(err, KL_E_INVALID_INPUT, "backup path exceeds the limit of %d bytes", KL_BACKUP_PATH_MAX - 1);
     }
     return KL_OK;
 }
@@ -110,8 +110,8 @@ enum kl_rc kl__backup_find_location(struct kl_engine *e, const struct kl_backup_
     if (s != NULL) {
         rc = place_in(e, s, path, rules, ret, err);
     } else {
-        rc = kl_fail(err, KL_E_NOT_FOUND, "No storage is registered for '%.*s'", KL_FMT(given));
-        kl_err_hint(err, "register it with CREATE STORAGE, then name it: TO STORAGE 'id' 'path'");
+        rc = kl_fail(err, KL_E_NOT_FOUND, "no storage is registered for \"%.*s\"", KL_FMT(given));
+        kl_err_hint(err, "Register it with CREATE STORAGE, and then use TO STORAGE 'id' 'path'.");
     }
     kl_cat_release(cat);
     return rc;
@@ -176,7 +176,7 @@ static enum kl_rc check_free(struct remote *r, const char *location, struct kl_e
     }
     if (whole || any) {
         kl_fail(err, KL_E_EXISTS, "%s is not empty", location);
-        kl_err_hint(err, "a backup is made at a path of its own");
+        kl_err_hint(err, "Choose a separate path for each backup.");
         return KL_E_EXISTS;
     }
     return KL_OK;
@@ -324,7 +324,7 @@ static enum kl_rc download_list(struct remote *r, const char *location, const ch
     char object[OBJECT_BYTES], file[OBJECT_BYTES];
     KL_TRY(make_stage(stage, file, err));
     enum kl_rc rc = kl_blob_get_file(r->blob, object_of(r, LIST, object), NULL, file, &r->until, err);
-    return rc == KL_E_NOT_FOUND ? kl_fail(err, rc, "There is no backup in %s", location) : rc;
+    return rc == KL_E_NOT_FOUND ? kl_fail(err, rc, "there is no backup in %s", location) : rc;
 }
 
 enum kl_rc kl__backup_open(struct kl_engine *e, const struct kl_backup_rules *rules, const char *location,

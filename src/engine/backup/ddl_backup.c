@@ -19,7 +19,7 @@ enum kl_rc kl__backup_location(struct kl_engine *e, struct kl__backup_location *
     _Static_assert(sizeof(ret->data) >= 4096, "realpath writes PATH_MAX bytes");
     if (e->o.data_dir == NULL || realpath(e->o.data_dir, ret->data) == NULL) {
         return kl_fail(err, KL_E_IO, "the data directory cannot be found: %s",
-            e->o.data_dir != NULL ? strerror(errno) : "there is none");
+            e->o.data_dir != NULL ? strerror(errno) : "none is configured");
     }
     /* Relative paths start at the parent of the data directory, unless a backup directory is configured. */
     struct kl_slice base = kl_slice(ret->data, (size_t)(strrchr(ret->data, '/') - ret->data));
@@ -29,7 +29,7 @@ enum kl_rc kl__backup_location(struct kl_engine *e, struct kl__backup_location *
             base.len--;
         }
         if (e->o.backups_dir[0] != '/' || base.len >= sizeof(ret->base)) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "storage.backups_path in the configuration has to begin with /");
+            return kl_fail(err, KL_E_INVALID_INPUT, "storage.backups_path must be an absolute path");
         }
     }
     snprintf(ret->base, sizeof(ret->base), "%.*s", KL_FMT(base));
@@ -103,7 +103,7 @@ static enum kl_rc need_namespace(const struct kl_backup *b, const char *path, st
     for (size_t i = 0; !found && i < a->n_holds; i++) {
         found = kl_slice_ieq_str(ns, a->holds[i]);
     }
-    return found ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "The backup in %s has no namespace '%.*s'", path, KL_FMT(ns));
+    return found ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "the backup in %s has no namespace \"%.*s\"", path, KL_FMT(ns));
 }
 
 /* Checks that a backup exists at `path`, and that it contains the namespace `ns` unless that is empty. A backup that is
@@ -135,7 +135,7 @@ static enum kl_rc check_target(
         return KL_OK;
     }
     kl_fail(err, KL_E_EXISTS, "%s is not empty: node %u has a backup there", path, list.node);
-    kl_err_hint(err, "a backup is made in a folder of its own, which need not exist");
+    kl_err_hint(err, "Choose an empty or new directory for each backup.");
     return KL_E_EXISTS;
 }
 
@@ -214,12 +214,12 @@ static enum kl_rc await_moment(struct kl__ddl *d, const char *id, struct kl_err 
         }
         if (d->run->e->follows) {
             return kl_fail(err, KL_E_COMMIT_UNKNOWN,
-                "The cluster's leader changed before the backup began: the next one makes it, as job %s", id);
+                "the leader changed before the backup started; the new leader will run it as job %s", id);
         }
         nanosleep(&(struct timespec){.tv_nsec = POLL_NS}, NULL);
     }
     kl__job_cancel(d->run->e, kl_slice_str(id), &ignored);
-    return kl_fail(err, KL_E_OVERLOADED, "the backup could not begin: other jobs are running, see system.jobs");
+    return kl_fail(err, KL_E_OVERLOADED, "the backup could not start because other jobs are running; see system.jobs");
 }
 
 /* Checks the path, submits a backup or database restore job, and sets the statement's result message. */

@@ -11,7 +11,7 @@ static enum kl_rc count_one(void *ctx, const struct kl_backup_schedule *s, struc
     (void)s;
     size_t *count = ctx;
     if (++*count >= KL_BACKUP_SCHEDULES_MAX) {
-        return kl_fail(err, KL_E_TOO_LARGE, "There may be %d backup schedules", KL_BACKUP_SCHEDULES_MAX);
+        return kl_fail(err, KL_E_TOO_LARGE, "cannot have more than %d backup schedules", KL_BACKUP_SCHEDULES_MAX);
     }
     return KL_OK;
 }
@@ -28,7 +28,7 @@ static enum kl_rc create_schedule(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_UNCHANGED;
     }
     if (rc != KL_E_NOT_FOUND) {
-        return rc == KL_OK ? kl_fail(err, KL_E_EXISTS, "Backup schedule '%.*s' already exists", KL_FMT(s.name)) : rc;
+        return rc == KL_OK ? kl_fail(err, KL_E_EXISTS, "backup schedule \"%.*s\" already exists", KL_FMT(s.name)) : rc;
     }
     KL_TRY(kl_backup_schedules_each(d->run->e->o.store, NULL, arena, count_one, &n, err));
     int64_t now_us = kl_clock_wall_us();
@@ -87,8 +87,8 @@ static enum kl_rc alter_schedule(struct kl__ddl *d, struct kl_err *err) {
         break;
     case KL_SCHEDULE_RUN:
         if (s.paused) {
-            kl_fail(err, KL_E_EXEC, "Backup schedule '%.*s' is paused", KL_FMT(s.name));
-            kl_err_hint(err, "ALTER BACKUP SCHEDULE %.*s RESUME", KL_FMT(s.name));
+            kl_fail(err, KL_E_EXEC, "backup schedule \"%.*s\" is paused", KL_FMT(s.name));
+            kl_err_hint(err, "Resume it with ALTER BACKUP SCHEDULE %.*s RESUME.", KL_FMT(s.name));
             return KL_E_EXEC;
         }
         s.next_us = now_us;
@@ -111,7 +111,7 @@ static enum kl_rc drop_schedule(struct kl__ddl *d, struct kl_err *err) {
         return rc;
     }
     kl_backup_schedule_drop(d->change.batch, plan->name);
-    kl__ddl_say(d, "Backup schedule '%.*s' dropped; its backups stay", KL_FMT(plan->name));
+    kl__ddl_say(d, "Backup schedule '%.*s' dropped; its backups are kept", KL_FMT(plan->name));
     return kl__ddl_audit(d, "");
 }
 

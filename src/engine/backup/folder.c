@@ -61,7 +61,7 @@ enum kl_rc kl_backup__check_free(int folder, const char *path, struct kl_err *er
     }
     if (f.other || (f.data && !f.partial)) {
         kl_fail(err, KL_E_EXISTS, "%s is not empty", path);
-        kl_err_hint(err, "a backup is made in a folder of its own, which need not exist");
+        kl_err_hint(err, "Choose an empty or new directory for each backup.");
         return KL_E_EXISTS;
     }
     return KL_OK;
@@ -98,7 +98,7 @@ static enum kl_rc lock_folder(struct kl_backup *b, struct kl_err *err) {
     if (flock(b->partial, LOCK_EX | LOCK_NB) != 0) {
         close(b->partial);
         b->partial = -1;
-        return kl_fail(err, KL_E_EXISTS, "Another backup is being written to %s", b->path);
+        return kl_fail(err, KL_E_EXISTS, "another backup is being written to %s", b->path);
     }
     return KL_OK;
 }
@@ -169,7 +169,7 @@ enum kl_rc kl_backup_finish(struct kl_backup *b, const struct kl_backup_about *a
     }
     kl_buf_init(&text, LIST_BYTES_MAX);
     kl_backup__list_encode(b, about, &text);
-    enum kl_rc rc = text.failed ? kl_fail(err, KL_E_TOO_LARGE, "the list of the backup is too long")
+    enum kl_rc rc = text.failed ? kl_fail(err, KL_E_TOO_LARGE, "the backup manifest is too large")
                                 : write_list(b, kl_buf_view(&text), err);
     kl_buf_deinit(&text);
     if (rc == KL_OK) {
@@ -194,12 +194,12 @@ static enum kl_rc read_list(struct kl_backup *b, struct kl_buf *text, struct kl_
     if (fd < 0 && errno == ENOENT) {
         bool begun = faccessat(b->folder, KL_BACKUP__PARTIAL, F_OK, AT_SYMLINK_NOFOLLOW) == 0;
         kl_fail(err, KL_E_NOT_FOUND,
-            begun ? "The backup in %s is not complete: it is being written or was interrupted"
-                  : "There is no backup in %s",
+            begun ? "the backup in %s is not complete: it is being written or was interrupted"
+                  : "there is no backup in %s",
             b->path);
         if (!begun) {
-            kl_err_hint(err,
-                "A backup is a folder with " KL_BACKUP__LIST " in it. Each run of a schedule makes one below its path");
+            kl_err_hint(err, "A backup is a directory that contains " KL_BACKUP__LIST
+                             ". Each run of a schedule creates one below its path.");
         }
         return KL_E_NOT_FOUND;
     }
@@ -220,7 +220,7 @@ static enum kl_rc read_list(struct kl_backup *b, struct kl_buf *text, struct kl_
 static enum kl_rc open_data(struct kl_backup *b, struct kl_err *err) {
     b->data = openat(b->folder, KL_BACKUP__DATA, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
     if (b->data < 0) {
-        return kl_fail(err, KL_E_CORRUPT, "The backup in %s is damaged: its folder %s is missing or cannot be read",
+        return kl_fail(err, KL_E_CORRUPT, "the backup in %s is corrupt: its directory %s is missing or cannot be read",
             b->path, KL_BACKUP__DATA);
     }
     return KL_OK;

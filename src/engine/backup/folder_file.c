@@ -63,7 +63,7 @@ static enum kl_rc hash_file(int fd, const _Atomic bool *stop, uint64_t *ret_byte
     XXH3_freeState(state);
     free(room);
     if (stopped) {
-        return kl_fail(err, KL_E_CANCELLED, "it was stopped");
+        return kl_fail(err, KL_E_CANCELLED, "the operation was stopped");
     }
     return n == 0 ? KL_OK : kl_fail(err, KL_E_IO, "%s", strerror(code));
 }
@@ -82,8 +82,8 @@ static enum kl_rc compare_checksum(const struct kl_backup *b, uint32_t number, i
     if (bytes == want->bytes && checksum == want->checksum) {
         return KL_OK;
     }
-    return kl_fail(err, KL_E_CORRUPT, "The backup in %s is damaged: file %s/%06u %s", b->path, KL_BACKUP__DATA, number,
-        bytes != want->bytes ? "has another size than when it was written" : "is not what was written");
+    return kl_fail(err, KL_E_CORRUPT, "the backup in %s is corrupt: file %s/%06u %s", b->path, KL_BACKUP__DATA, number,
+        bytes != want->bytes ? "has the wrong size" : "has the wrong checksum");
 }
 
 enum kl_rc kl_backup_open_file(const struct kl_backup *b, uint32_t number, int *ret_fd, struct kl_err *err) {
@@ -91,7 +91,7 @@ enum kl_rc kl_backup_open_file(const struct kl_backup *b, uint32_t number, int *
     name_of(number, name);
     *ret_fd = kl_backup__open_plain(b->data, name);
     if (*ret_fd < 0) {
-        return kl_fail(err, KL_E_CORRUPT, "The backup in %s is damaged: file %s/%s %s", b->path, KL_BACKUP__DATA, name,
+        return kl_fail(err, KL_E_CORRUPT, "the backup in %s is corrupt: file %s/%s %s", b->path, KL_BACKUP__DATA, name,
             errno == ENOENT ? "is missing" : strerror(errno));
     }
     return KL_OK;
@@ -100,7 +100,7 @@ enum kl_rc kl_backup_open_file(const struct kl_backup *b, uint32_t number, int *
 /* Checks that a file number is in the manifest. The numbers come from the backup's records, which are untrusted. */
 static enum kl_rc need_number(const struct kl_backup *b, uint32_t number, struct kl_err *err) {
     if (number == 0 || number > b->n_files) {
-        return kl_fail(err, KL_E_CORRUPT, "The backup in %s is damaged: its list has no file %u", b->path, number);
+        return kl_fail(err, KL_E_CORRUPT, "the backup in %s is corrupt: its manifest has no file %u", b->path, number);
     }
     return KL_OK;
 }
@@ -118,8 +118,8 @@ enum kl_rc kl_backup_verify(struct kl_backup *b, uint32_t number, const _Atomic 
 
 enum kl_rc kl_backup_reserve(struct kl_backup *b, uint32_t *ret_number, struct kl_err *err) {
     if (b->n_files == KL_BACKUP_FILES_MAX) {
-        kl_fail(err, KL_E_TOO_LARGE, "a backup may have %d files", KL_BACKUP_FILES_MAX);
-        kl_err_hint(err, "back up one namespace at a time, or merge files with STORAGE COMPACT");
+        kl_fail(err, KL_E_TOO_LARGE, "a backup cannot have more than %d files", KL_BACKUP_FILES_MAX);
+        kl_err_hint(err, "Back up one namespace at a time, or merge files with STORAGE COMPACT.");
         return KL_E_TOO_LARGE;
     }
     KL_GROW(b->files, b->cap_files, b->n_files + 1);
@@ -207,7 +207,7 @@ static enum kl_rc append_bytes(struct kl_backup_out *o, struct kl_slice s, struc
 enum kl_rc kl_backup_put(struct kl_backup_out *o, struct kl_slice record, struct kl_err *err) {
     uint32_t len = (uint32_t)record.len;
     if (record.len > KL_BACKUP_RECORD_MAX) {
-        return kl_fail(err, KL_E_TOO_LARGE, "a record of a backup may have %u MiB", KL_BACKUP_RECORD_MAX >> 20);
+        return kl_fail(err, KL_E_TOO_LARGE, "backup record exceeds the limit of %u MiB", KL_BACKUP_RECORD_MAX >> 20);
     }
     KL_TRY(append_bytes(o, kl_slice((const char *)&len, LENGTH_BYTES), err));
     return append_bytes(o, record, err);
@@ -259,7 +259,7 @@ enum kl_rc kl_backup_in_new(struct kl_backup *b, uint32_t number, struct kl_back
 }
 
 static enum kl_rc fail_damaged(const struct kl_backup_in *in, struct kl_err *err) {
-    return kl_fail(err, KL_E_CORRUPT, "The backup in %s is damaged: file %s/%06u is not what was written",
+    return kl_fail(err, KL_E_CORRUPT, "the backup in %s is corrupt: file %s/%06u has changed since it was written",
         in->backup->path, KL_BACKUP__DATA, in->number);
 }
 

@@ -169,12 +169,13 @@ enum kl_rc kl_backup__list_decode(struct kl_backup *b, struct kl_slice text, str
            (format > FORMAT ||
                (format >= OLDEST && read_files(b, kl_json_member(text, KL_S("files"))) && read_about(b, text)));
     if (!good) {
-        return kl_fail(
-            err, KL_E_CORRUPT, "The backup in %s is damaged: %s is not as it was written", b->path, KL_BACKUP__LIST);
+        return kl_fail(err, KL_E_CORRUPT, "the backup in %s is corrupt: %s has changed since it was written", b->path,
+            KL_BACKUP__LIST);
     }
     if (format > FORMAT) {
         return kl_fail(err, KL_E_UNSUPPORTED,
-            "The backup in %s was made by a newer KalamDB; this version reads format %d", b->path, FORMAT);
+            "the backup in %s was created by a newer version of KalamDB; this version reads formats up to %d", b->path,
+            FORMAT);
     }
     b->about.has_user_records = format > WITHOUT_USER_RECORDS;
     return KL_OK;

@@ -29,8 +29,8 @@ enum kl_rc kl_backup__io(const char *doing, const char *path, int code, struct k
     kl_fail(err, code_of(code), "cannot %s %s: %s", doing, path, strerror(code));
     if (code == EROFS || code == EACCES) {
         kl_err_hint(err,
-            "A service writes below /var/backups/kalamdb. Another folder has to be its user's, and to stand "
-            "in ReadWritePaths= of its unit");
+            "The service can write below /var/backups/kalamdb. Any other directory must be owned by the service's user "
+            "and listed in ReadWritePaths= of its systemd unit.");
     }
     return code_of(code);
 }
@@ -61,16 +61,15 @@ enum kl_rc kl_backup_path(
     struct kl_buf out = kl_buf_on(ret, KL_BACKUP_PATH_MAX);
     struct kl_slice rest = given, part;
     if (given.len == 0) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "The path of a backup cannot be empty");
+        return kl_fail(err, KL_E_INVALID_INPUT, "backup path cannot be empty");
     }
     if (has_control(given)) {
-        return kl_fail(
-            err, KL_E_INVALID_INPUT, "The path of a backup cannot have NUL or other control characters in it");
+        return kl_fail(err, KL_E_INVALID_INPUT, "backup path cannot contain NUL or other control characters");
     }
     if (given.ptr[0] == '~' || given.ptr[0] == '$') {
-        kl_fail(err, KL_E_INVALID_INPUT,
-            "The path of a backup is taken as it is written, and '%c' has no meaning in it", given.ptr[0]);
-        kl_err_hint(err, "Write the whole path, from / on.");
+        kl_fail(
+            err, KL_E_INVALID_INPUT, "backup path cannot start with \"%c\", because it is not expanded", given.ptr[0]);
+        kl_err_hint(err, "Use an absolute path that starts with /.");
         return KL_E_INVALID_INPUT;
     }
     if (given.ptr[0] != '/') {
@@ -78,7 +77,7 @@ enum kl_rc kl_backup_path(
     }
     while (next_part(&rest, &part)) {
         if (kl_slice_eq(part, KL_S(".."))) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "The path of a backup cannot have '..' in it");
+            return kl_fail(err, KL_E_INVALID_INPUT, "backup path cannot contain \"..\"");
         }
         if (!kl_slice_eq(part, KL_S("."))) {
             kl_buf_putc(&out, '/');
@@ -87,7 +86,7 @@ enum kl_rc kl_backup_path(
     }
     kl_buf_puts(&out, out.len == 0 ? "/" : "");
     if (out.failed) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "The path of a backup may have %d bytes", KL_BACKUP_PATH_MAX - 1);
+        return kl_fail(err, KL_E_INVALID_INPUT, "backup path exceeds the limit of %d bytes", KL_BACKUP_PATH_MAX - 1);
     }
     ret[out.len] = '\0';
     return KL_OK;
@@ -115,7 +114,7 @@ static enum kl_rc check_open(
     const struct kl_backup_rules *r, int fd, const char *path, bool above_base, struct kl_err *err) {
     struct stat here;
     if (fstat(fd, &here) != 0) {
-        return kl_backup__io("look at", path, errno, err);
+        return kl_backup__io("stat", path, errno, err);
     }
     const char *closed = is_same_directory(&here, r->data) ? r->data : NULL;
     for (size_t i = 0; !above_base && i < r->n_closed; i++) {
@@ -124,7 +123,7 @@ static enum kl_rc check_open(
         }
     }
     if (closed != NULL) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "A backup cannot be in or below %s", closed);
+        return kl_fail(err, KL_E_INVALID_INPUT, "a backup cannot be stored in or below %s", closed);
     }
     return KL_OK;
 }
@@ -134,7 +133,7 @@ static enum kl_rc cannot_enter(int at, const char *name, const char *path, struc
     int code = errno;
     if (fstatat(at, name, &st, AT_SYMLINK_NOFOLLOW) == 0 && S_ISLNK(st.st_mode)) {
         kl_fail(err, KL_E_INVALID_INPUT, "%s is a symbolic link", path);
-        kl_err_hint(err, "name the folder that it leads to");
+        kl_err_hint(err, "Use the path of the directory that the link points to.");
         return KL_E_INVALID_INPUT;
     }
     return kl_backup__io("enter", path, code, err);
@@ -143,11 +142,11 @@ static enum kl_rc cannot_enter(int at, const char *name, const char *path, struc
 /* Creates a directory unless it exists, and syncs its parent so that it survives a power failure. */
 static enum kl_rc make_folder(int at, const char *name, const char *path, struct kl_err *err) {
     if (mkdirat(at, name, 0700) != 0) {
-        return errno == EEXIST ? KL_OK : kl_backup__io("make folder", path, errno, err);
+        return errno == EEXIST ? KL_OK : kl_backup__io("create directory", path, errno, err);
     }
     int fd = openat(at, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (fd < 0) {
-        return kl_backup__io("sync the folder of", path, errno, err);
+        return kl_backup__io("sync the parent directory of", path, errno, err);
     }
     enum kl_rc rc = kl_backup__sync(fd, path, err);
     close(fd);
@@ -211,7 +210,7 @@ enum kl_rc kl_backup__walk(
     int code = whole ? errno : ENOENT;
     close(way);
     if (fd < 0) {
-        return code == ENOENT ? kl_fail(err, KL_E_NOT_FOUND, "There is no folder %s", path)
+        return code == ENOENT ? kl_fail(err, KL_E_NOT_FOUND, "directory %s does not exist", path)
                               : kl_backup__io("read", path, code, err);
     }
     *ret_fd = fd;

@@ -282,7 +282,7 @@ static enum kl_rc take_records(const struct kl__log_file *file, uint64_t *at, st
             return KL_OK;
         }
         if (sum != XXH3_64bits(all->ptr, RECORD_HEAD + length) || next <= *at) {
-            return kl_fail(err, KL_E_CORRUPT, "The log of the backup is damaged behind position %" PRIu64, *at);
+            return kl_fail(err, KL_E_CORRUPT, "the backup's log is corrupt after position %" PRIu64, *at);
         }
         if (next > file->from) {
             KL_TRY(visit(ctx, entry, err));
@@ -313,7 +313,7 @@ enum kl_rc kl__log_each(
         }
     }
     if (rc == KL_OK && read.len > 0) {
-        rc = kl_fail(err, KL_E_CORRUPT, "The log of the backup ends within an entry behind position %" PRIu64, at);
+        rc = kl_fail(err, KL_E_CORRUPT, "the backup's log ends in the middle of an entry after position %" PRIu64, at);
     }
     kl_buf_deinit(&read);
     return rc;

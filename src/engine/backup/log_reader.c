@@ -102,7 +102,7 @@ static enum kl_rc reader_start(struct look *l, struct reader *r, const char *loc
     reader_stop(r);
     KL_TRY(kl__backup_read_list(l->engine, l->rules, location, &list, err));
     if (list.log_id != (cluster != NULL ? kl_cluster_log_id(cluster) : 0)) {
-        return kl_fail(err, KL_E_END, "the cluster was founded or recovered since the last one");
+        return kl_fail(err, KL_E_END, "the cluster was created or recovered since the last backup");
     }
     r->first = list.position;
     r->node = list.node;
@@ -291,7 +291,8 @@ static enum kl_rc begin_anew(struct look *l, struct reader *r, const struct kl_b
     if (r->given_up_us == s->success_us) {
         return KL_OK;
     }
-    kl_log_warn(TARGET, "backup schedule %s: its log cannot go on, so a new backup begins: %s", r->schedule, err->msg);
+    kl_log_warn(
+        TARGET, "backup schedule %s: starting a new backup because the log cannot continue: %s", r->schedule, err->msg);
     KL_TRY(kl__schedule_hurry(l->engine, s, err));
     r->given_up_us = s->success_us;
     return KL_OK;
@@ -353,7 +354,7 @@ static enum kl_rc look_at_schedule(void *ctx, const struct kl_backup_schedule *s
     enum kl_rc rc = s->success_us != 0 ? follow(l, r, s, &why) : KL_OK;
     if (rc != KL_OK && r->failing_ns == 0 && kl_until_over(&l->until) == KL_OK) {
         /* log only the first failure, because the pass is repeated every second */
-        kl_log_warn(TARGET, "backup schedule %s: its log waits: %s", r->schedule, why.msg);
+        kl_log_warn(TARGET, "backup schedule %s: cannot write the log, and will retry: %s", r->schedule, why.msg);
     }
     /* a running backup restarts the timer, so that its log gets the full UNREACHABLE_NS too */
     bool goes_on = r->failing_ns != 0 && s->run_us == 0;

@@ -23,7 +23,7 @@ static enum kl_rc need_node(const struct kl__peer_backup *p, struct kl_err *err)
             return KL_OK;
         }
     }
-    return kl_fail(err, KL_E_IO, "node %u does not answer", p->node);
+    return kl_fail(err, KL_E_IO, "node %u is not responding", p->node);
 }
 
 /* Sends a request to the node and waits for the response. The request contains the location, followed by the strings in
@@ -61,7 +61,7 @@ static enum kl_rc ask_for_list(const struct kl__peer_backup *p, struct kl__backu
         ret->log_id = (int64_t)kl_read_le64(&r);
         struct kl_slice job = kl_read_lstr(&r);
         snprintf(ret->job, sizeof(ret->job), "%.*s", KL_FMT(job));
-        rc = r.failed ? kl_fail(err, KL_E_IO, "the answer of node %u cannot be read", p->node) : KL_OK;
+        rc = r.failed ? kl_fail(err, KL_E_IO, "the response from node %u is malformed", p->node) : KL_OK;
     }
     kl_buf_deinit(&answer);
     return rc;
@@ -84,14 +84,17 @@ enum kl_rc kl__peer_find_backup(
         } else if (is_silence(got) || got == KL_E_CANCELLED) {
             away = p.node;
         } else if (rc == KL_E_NOT_FOUND && (got == KL_E_CORRUPT || got == KL_E_UNSUPPORTED)) {
-            rc = kl_fail(err, got, "At node %u: %s", p.node, why.msg);
+            rc = kl_fail(err, got, "at node %u: %s", p.node, why.msg);
         }
     }
     ret->away = away;
     if (rc == KL_E_NOT_FOUND) {
         const struct kl_err said = *err;
-        away != 0 ? kl_fail(err, rc, "%s here; node %u does not answer, and may have the backup", said.msg, away)
-                  : kl_fail(err, rc, "%s, and no other server of the cluster has a backup there", said.msg);
+        if (away != 0) {
+            kl_fail(err, rc, "%s on this node; node %u is not responding, and may have the backup", said.msg, away);
+        } else {
+            kl_fail(err, rc, "%s, and no other node of the cluster has a backup there", said.msg);
+        }
     }
     return rc;
 }

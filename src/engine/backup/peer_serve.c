@@ -56,12 +56,12 @@ static enum kl_rc open_part(struct call *x, const char *name, int *ret_fd, struc
     if (kl_parse_u64(kl_slice_str(name), &number) && number <= KL_BACKUP_FILES_MAX) {
         return kl_backup_open_part(&x->location.rules, x->path, (uint32_t)number, ret_fd, err);
     }
-    return kl_fail(err, KL_E_INVALID_INPUT, "a backup has no such part");
+    return kl_fail(err, KL_E_INVALID_INPUT, "invalid name for a part of a backup");
 }
 
 static enum kl_rc open_outgoing(const struct kl_engine *e, const char *name, int *ret_fd, struct kl_err *err) {
     if (!kl_slice_starts_with(kl_slice_str(name), KL_S(KL__BACKUP_OUT)) || strchr(name, '/') != NULL) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "that is no file for the log of a backup");
+        return kl_fail(err, KL_E_INVALID_INPUT, "invalid name for an outgoing backup log file");
     }
     kl_autofree char *path = kl_xprintf("%s/%s", e->o.temp_dir, name);
     *ret_fd = open(path, O_RDONLY | O_CLOEXEC);
@@ -74,7 +74,7 @@ static enum kl_rc serve_file(void *ctx, const char *rest, int *ret_fd, struct kl
         return open_outgoing(ctx, rest + 4, ret_fd, err);
     }
     if (strncmp(rest, "part/", 5) != 0 || end == NULL) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "that is no file of a backup");
+        return kl_fail(err, KL_E_INVALID_INPUT, "invalid name for a backup file");
     }
     kl_autofree char *name = kl_xprintf("%.*s", (int)(end - rest - 5), rest + 5);
     struct call *x = kl_xcalloc(1, sizeof(*x));
@@ -112,7 +112,7 @@ static enum kl_rc tell_log(struct call *x, struct kl_buf *answer, struct kl_err 
 static enum kl_rc take_log_file(struct call *x, uint16_t from, struct kl_err *err) {
     struct kl_slice given = kl_read_lstr(&x->question), out = kl_read_lstr(&x->question);
     if (x->question.failed || out.len > KL_PEER_NAME_MAX / 2) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "the question cannot be read");
+        return kl_fail(err, KL_E_INVALID_INPUT, "the backup request is malformed");
     }
     kl_autofree char *name = kl_xprintf("%.*s", KL_FMT(given)), *there = kl_xprintf("backup/out/%.*s", KL_FMT(out));
     kl_autofree char *file = kl__log_temp_path(x->engine);
@@ -139,7 +139,7 @@ static enum kl_rc answer_call(
     if (strcmp(name, "remove") == 0) {
         return kl_backup_remove_made(&x->location.rules, x->path, kl_read_lstr(&x->question), err);
     }
-    return kl_fail(err, KL_E_UNSUPPORTED, "this question about a backup is one of a newer KalamDB");
+    return kl_fail(err, KL_E_UNSUPPORTED, "unknown backup request, which requires a newer version of KalamDB");
 }
 
 static enum kl_rc serve_question(

@@ -173,7 +173,7 @@ static enum kl_rc merge_definition(void *ctx, const struct kl__backup_definition
     struct kl_buf room = {0};
     char id[sizeof(uint32_t)];
     if (has_id(d.kind) && d.id == 0) {
-        return kl_fail(err, KL_E_CORRUPT, "The backup is damaged: ids are missing");
+        return kl_fail(err, KL_E_CORRUPT, "the backup is corrupt: the ids of tables or topics are missing");
     }
     struct change *c = kl_map_get(&m->replay->changes, change_key(&d, id, &room));
     kl_buf_deinit(&room);
@@ -243,7 +243,7 @@ static enum kl_rc walk_entry(void *ctx, struct kl_slice bytes, struct kl_err *er
         uint64_t last = w->replay->numbers[e.shard];
         w->replay->numbers[e.shard] = e.number;
         if (last != 0 && e.number != last + 1) {
-            return kl_fail(err, KL_E_CORRUPT, "The log of the backup lacks commits");
+            return kl_fail(err, KL_E_CORRUPT, "commits are missing from the backup's log");
         }
         while ((rc = kl_entry_op(&e, &op, err)) == KL_OK) {
             KL_TRY(w->visit(w->replay, &e, &op, err));
@@ -430,7 +430,7 @@ static enum kl_rc replay_op(
     struct kl_op out;
     bool by_seq = op->cf == KL_CF_ROW || op->cf == KL_CF_SEG || op->cf == KL_CF_DEAD;
     if (by_seq && (seq_of(op->key) > KL_SEQ_MAX || (op->kind != KL_OP_RANGE && seq_of(op->key) <= 0))) {
-        return kl_fail(err, KL_E_CORRUPT, "The log of the backup is damaged");
+        return kl_fail(err, KL_E_CORRUPT, "the backup's log is corrupt");
     }
     KL_TRY(find_partition(r, x, &scope, &p, err));
     if (!turn(p, op, &out)) {
@@ -457,7 +457,8 @@ enum kl_rc kl__replay_rows(struct kl__replay *r, struct kl_err *err) {
     KL_TRY(walk_log(r, replay_op, err));
     KL_TRY(commit_all(r, err));
     if (r->lost > 0) {
-        kl_log_warn("backup", "%llu file(s) of FILE columns were gone before the log could keep their content",
+        kl_log_warn("backup",
+            "%llu file(s) of FILE columns were deleted before their content could be copied to the log",
             (unsigned long long)r->lost);
     }
     return KL_OK;
@@ -476,17 +477,17 @@ static enum kl_rc fail_moment(const char *why, int64_t us, struct kl_err *err) {
 static enum kl_rc check_moment(const struct kl__replay *r, struct kl_err *err) {
     int64_t taken_us = kl_backup_about(r->run->backup)->taken_us;
     if (r->run->moment_us < taken_us) {
-        fail_moment("TO TIMESTAMP is before the backup, which has the state of", taken_us, err);
-        kl_err_hint(err, "restore to that moment or a later one, or from an earlier backup");
+        fail_moment("TO TIMESTAMP is before the backup, which was taken at", taken_us, err);
+        kl_err_hint(err, "Restore to that time or a later one, or use an earlier backup.");
         return KL_E_EXEC;
     }
     if (r->n_files == 0) {
-        kl_fail(err, KL_E_EXEC, "The backup has no log: it can be restored as it is, without TO TIMESTAMP");
-        kl_err_hint(err, "CREATE BACKUP SCHEDULE .. WITH LOG keeps one with each backup");
+        kl_fail(err, KL_E_EXEC, "the backup has no log, so it can only be restored without TO TIMESTAMP");
+        kl_err_hint(err, "Use CREATE BACKUP SCHEDULE .. WITH LOG to keep a log with each backup.");
         return KL_E_EXEC;
     }
     int64_t until_us = r->files[r->n_files - 1].until_us;
-    return r->run->moment_us <= until_us ? KL_OK : fail_moment("The log of the backup ends at", until_us, err);
+    return r->run->moment_us <= until_us ? KL_OK : fail_moment("the backup's log ends at", until_us, err);
 }
 
 enum kl_rc kl__replay_open(

@@ -56,7 +56,7 @@ static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *
         wanted = all;
         break;
     default:
-        return kl_fail(err, KL_E_CORRUPT, "The backup is damaged: it has a definition of an unknown kind");
+        return kl_fail(err, KL_E_CORRUPT, "the backup is corrupt: it has a definition of an unknown kind");
     }
     return wanted ? kl__restore_keep(&j->run, list, d->name, d->record, err) : KL_OK;
 }
@@ -242,7 +242,7 @@ static enum kl_rc switch_tables(struct job *j, struct kl_err *err) {
  * rows. */
 static enum kl_rc restore_tenant(struct job *j, const char *users, struct kl_err *err) {
     if (j->ns.len > 0) {
-        kl_fail(err, KL_E_EXEC, "cannot restore a namespace from a backup of the users '%s'", users);
+        kl_fail(err, KL_E_EXEC, "cannot restore a namespace from a backup of the users \"%s\"", users);
         kl_err_hint(err, "Use RESTORE USER 'pattern' FROM, or RESTORE TABLE .. FOR USER.");
         return KL_E_EXEC;
     }
@@ -266,7 +266,7 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
     run->all_storages = j->ns.len == 0 && !run->was_done;
     KL_TRY(kl__restore_find(run, is_wanted, add_definition, err));
     if (j->run.namespaces.n == 0) {
-        return kl_fail(err, KL_E_NOT_FOUND, "The backup has no namespace '%.*s'", KL_FMT(j->ns));
+        return kl_fail(err, KL_E_NOT_FOUND, "the backup has no namespace \"%.*s\"", KL_FMT(j->ns));
     }
     for (size_t i = 0; i < run->n_tables; i++) {
         run->tables[i].with_history = true;
@@ -280,7 +280,7 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
         KL_TRY(kl__restore_activity(run, run->users.items[i].name, i, err));
     }
     if (run->was_done) {
-        kl__job_say(run->job, "Restored before the server ended");
+        kl__job_say(run->job, "Restored before the server stopped");
     } else {
         kl__job_say(
             run->job, "Restored %zu table(s) and view(s) in %zu namespace(s)", run->n_tables, run->namespaces.n);

@@ -348,8 +348,9 @@ static enum kl_rc replace_all(struct replace *r, struct kl_err *err) {
     if (rc != KL_E_CONFLICT && rc != KL_E_TIMEOUT) {
         return rc;
     }
-    kl_fail(err, KL_E_CONFLICT, "others kept writing to table %s", r->loaded->qualified.ptr);
-    kl_err_hint(err, "restore it when fewer write, or with INTO beside it");
+    kl_fail(err, KL_E_CONFLICT, "the restore kept conflicting with concurrent writes to table %s",
+        r->loaded->qualified.ptr);
+    kl_err_hint(err, "Retry when there are fewer writes, or use INTO to restore into a new table.");
     return KL_E_CONFLICT;
 }
 
@@ -383,8 +384,7 @@ enum kl_rc kl__restore_in_place(
     enum kl_rc rc = KL_E_STALE_PLAN;
     if (what->user.len > 0 && kl__is_dropped(run->engine, what->user)) {
         return kl_fail(err, KL_E_NOT_FOUND,
-            "User '%.*s' not found; one that was dropped comes back with RESTORE USER without FROM",
-            KL_FMT(what->user));
+            "user \"%.*s\" not found; to recover a dropped user, run RESTORE USER without FROM", KL_FMT(what->user));
     }
     for (int i = 0; rc == KL_E_STALE_PLAN && i < TRIES; i++) {
         struct replace *r = kl_xcalloc(1, sizeof(*r));
@@ -395,5 +395,5 @@ enum kl_rc kl__restore_in_place(
         *ret_rows = r->rows;
         free(r);
     }
-    return rc == KL_E_STALE_PLAN ? kl_fail(err, rc, "the table kept changing; restore it again") : rc;
+    return rc == KL_E_STALE_PLAN ? kl_fail(err, rc, "the table's definition kept changing; repeat the restore") : rc;
 }

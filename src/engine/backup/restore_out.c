@@ -91,7 +91,7 @@ enum kl_rc kl__restore_out_below(
         fits = fits && kl_slice_cmp(out.key, out.value) <= 0;
     }
     if (!fits) {
-        return kl_fail(err, KL_E_CORRUPT, "The backup is damaged: it has an impossible key");
+        return kl_fail(err, KL_E_CORRUPT, "the backup is corrupt: it has an invalid key");
     }
     return kl__restore_out_add(o, scope->shard, &out, err);
 }

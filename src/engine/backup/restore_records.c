@@ -370,7 +370,7 @@ enum kl_rc kl__restore_activity(
     kl__cmd_post_always(&a.awaited.cmd);
     enum kl_rc rc = kl__awaited_end(&a.awaited, KL_OK, err);
     if (rc != KL_OK) {
-        kl_err_prefix(err, "restored the rows, but not the streams and calls of user '%.*s'", KL_FMT(user));
+        kl_err_prefix(err, "restored the rows, but not the streams and calls of user \"%.*s\"", KL_FMT(user));
     }
     return rc;
 }

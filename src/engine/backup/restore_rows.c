@@ -32,7 +32,7 @@ struct load {
 
 static enum kl_rc fail_damaged(const struct load *l, struct kl_err *err) {
     return kl_fail(
-        err, KL_E_CORRUPT, "The backup is damaged: the rows of table %s cannot be read", l->to->table->qualified.ptr);
+        err, KL_E_CORRUPT, "the backup is corrupt: the rows of table %s cannot be read", l->to->table->qualified.ptr);
 }
 
 /* ---- committing ---- */

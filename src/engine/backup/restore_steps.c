@@ -100,7 +100,8 @@ static enum kl_rc find_definition(void *ctx, const struct kl__backup_definition 
         KL_TRY(kl_table_decode(1, d->base, &base, err));
         to->base = base;
     }
-    return t->type != KL_TABLE_SYSTEM ? KL_OK : kl_fail(err, KL_E_CORRUPT, "The backup is damaged");
+    return t->type != KL_TABLE_SYSTEM ? KL_OK
+                                      : kl_fail(err, KL_E_CORRUPT, "the backup is corrupt: it contains a system table");
 }
 
 enum kl_rc kl__restore_find(struct kl__restore_run *run,
@@ -130,7 +131,7 @@ enum kl_rc kl__restore_check_erased(struct kl__restore_run *run, struct kl_err *
     size_t before = run->erased.count;
     KL_TRY(kl__restore_find_erased(run, err));
     if (run->erased.count != before) {
-        return kl_fail(err, KL_E_EXEC, "a user was erased while the backup was loaded: restore it again");
+        return kl_fail(err, KL_E_EXEC, "a user was erased while the backup was being loaded; repeat the restore");
     }
     return KL_OK;
 }
@@ -320,7 +321,7 @@ enum kl_rc kl__restore_was_done(
     *ret = rc == KL_OK;
     if (rc == KL_OK) {
         kl_pinned_release(&found);
-        kl__job_say(run->job, "Restored before the server ended");
+        kl__job_say(run->job, "Restored before the server stopped");
     }
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }

@@ -74,20 +74,20 @@ static bool is_wanted(const struct kl__restore_run *run, const struct kl_table *
 /* Checks that the backup has the requested table, and that the table can have the requested rows. */
 static enum kl_rc check_found(const struct job *j, struct kl_err *err) {
     if (j->run.n_tables == 0 && j->name.len > 0) {
-        return kl_fail(err, KL_E_NOT_FOUND, "The backup in %s has no table %.*s.%.*s", j->run.location, KL_FMT(j->ns),
+        return kl_fail(err, KL_E_NOT_FOUND, "the backup in %s has no table %.*s.%.*s", j->run.location, KL_FMT(j->ns),
             KL_FMT(j->name));
     }
     if (j->run.n_tables == 0) {
-        return kl_fail(err, KL_E_NOT_FOUND, "The backup in %s has no USER table that there is", j->run.location);
+        return kl_fail(err, KL_E_NOT_FOUND, "the backup in %s has no USER table that still exists", j->run.location);
     }
     const struct kl_table *t = j->run.tables[0].table;
     if (!kl_table_is_stored(t)) {
-        return kl_fail(err, KL_E_EXEC, "A backup has no rows of %s: it is a %s", t->qualified.ptr,
+        return kl_fail(err, KL_E_EXEC, "the backup has no rows of %s, because it is a %s", t->qualified.ptr,
             t->type == KL_TABLE_VIEW ? "view" : "STREAM table");
     }
     if (t->type == KL_TABLE_SHARED && j->run.user.ptr != NULL) {
-        return kl_fail(
-            err, KL_E_EXEC, "%s is a SHARED table in the backup: it has no rows of a user", t->qualified.ptr);
+        return kl_fail(err, KL_E_EXEC, "%s is a SHARED table in the backup, so it cannot be restored for one user",
+            t->qualified.ptr);
     }
     return KL_OK;
 }
@@ -98,9 +98,10 @@ static enum kl_rc check_loaded(const struct job *j, struct kl_err *err) {
         return KL_OK;
     }
     if (kl__restore_erased_us(&j->run, j->run.user) > 0) {
-        return kl_fail(err, KL_E_EXEC, "User '%.*s' was erased since the backup, and stays so", KL_FMT(j->run.user));
+        return kl_fail(
+            err, KL_E_EXEC, "user \"%.*s\" was erased since the backup, and cannot be restored", KL_FMT(j->run.user));
     }
-    return kl_fail(err, KL_E_NOT_FOUND, "The backup has no rows of user '%.*s'%s%s", KL_FMT(j->run.user),
+    return kl_fail(err, KL_E_NOT_FOUND, "the backup has no rows of user \"%.*s\"%s%s", KL_FMT(j->run.user),
         j->name.len > 0 ? " in " : "", j->name.len > 0 ? j->run.tables[0].table->qualified.ptr : "");
 }
 

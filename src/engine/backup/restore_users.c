@@ -90,7 +90,7 @@ static enum kl_rc create_account(
     KL_TRY(kl_user_decode(x->name, x->record, &u, err));
     rc = kl_user_change(batch, &u, KL_EMAIL_REFUSE, &run->arena, err);
     if (rc != KL_OK) {
-        kl_err_prefix(err, "cannot create user '%.*s'", KL_FMT(x->name));
+        kl_err_prefix(err, "cannot create user \"%.*s\"", KL_FMT(x->name));
         return rc;
     }
     kl__restore_new_account(run, &u);
@@ -119,10 +119,10 @@ static enum kl_rc choose_users(struct kl__restore_run *run, struct kl_err *err) 
         }
     }
     if (matched == 0) {
-        return kl_fail(err, KL_E_NOT_FOUND, "the backup has no user that matches '%.*s'", KL_FMT(run->user));
+        return kl_fail(err, KL_E_NOT_FOUND, "the backup has no user that matches \"%.*s\"", KL_FMT(run->user));
     }
     if (run->users.n == 0) {
-        return kl_fail(err, KL_E_EXEC, "all users that match '%.*s' were erased since the backup", KL_FMT(run->user));
+        return kl_fail(err, KL_E_EXEC, "all users that match \"%.*s\" were erased since the backup", KL_FMT(run->user));
     }
     return KL_OK;
 }

@@ -139,7 +139,8 @@ static enum kl_rc look_at_job(void *ctx, const struct kl__job_view *job) {
     o->found = true;
     o->status = job->status;
     snprintf(o->job, sizeof(o->job), "%s", job->id);
-    snprintf(o->error, sizeof(o->error), "%s", job->status == KL__JOB_CANCELLED ? "it was cancelled" : job->error);
+    snprintf(
+        o->error, sizeof(o->error), "%s", job->status == KL__JOB_CANCELLED ? "the backup was cancelled" : job->error);
     return KL_E_END; /* the first match is the newest job */
 }
 
@@ -322,7 +323,7 @@ static enum kl_rc remove_backup(struct cleanup *c, const struct kl_backup_made *
         return rc;
     }
     if (rc == KL_E_CORRUPT || (rc == KL_OK && !kl_slice_eq_str(m->job, list.job))) {
-        kl_log_warn(TARGET, "the backup in %s is not the one that schedule %.*s made: it stays", path,
+        kl_log_warn(TARGET, "not removing the backup in %s, because it is not the one that schedule %.*s created", path,
             KL_FMT(c->schedule.name));
         return KL_OK;
     }
@@ -378,7 +379,8 @@ static enum kl_rc run_cleanup(struct kl_engine *e, struct kl__job *job, struct k
     kl_arena_init(&arena, RECORDS_BYTES);
     enum kl_rc rc = kl__backup_location(e, location, err);
     while (rc == KL_OK) {
-        rc = *kl__job_stop(job) ? kl_fail(err, KL_E_CANCELLED, "it was stopped") : remove_oldest(&c, &arena, err);
+        rc = *kl__job_stop(job) ? kl_fail(err, KL_E_CANCELLED, "the cleanup was stopped")
+                                : remove_oldest(&c, &arena, err);
     }
     if (rc == KL_E_END) {
         kl__job_say(job, "Removed %u old backup(s) of schedule %s", c.removed, kl__job_subject(job));

@@ -55,7 +55,7 @@ static void say(const struct verify *v, const char *fmt, ...) {
 static enum kl_rc verify_files(const struct verify *v, struct kl_err *err) {
     uint64_t all = kl_backup_bytes(v->backup), done = 0;
     if (kl_backup_n_files(v->backup) == 0) {
-        return kl_fail(err, KL_E_CORRUPT, "The backup in %s is empty", v->backup->path);
+        return kl_fail(err, KL_E_CORRUPT, "the backup in %s is empty", v->backup->path);
     }
     for (uint32_t i = 1; i <= kl_backup_n_files(v->backup); i++) {
         v->to->progress(v->to->ctx, (double)done / (double)(all + 1));
@@ -68,7 +68,7 @@ static enum kl_rc verify_files(const struct verify *v, struct kl_err *err) {
 /* ---- rows ---- */
 
 static enum kl_rc fail_rows(const struct verify *v, const char *what, int64_t seq, struct kl_err *err) {
-    return kl_fail(err, KL_E_CORRUPT, "The backup is damaged: %s %lld of table %s cannot be read", what, (long long)seq,
+    return kl_fail(err, KL_E_CORRUPT, "the backup is corrupt: %s %lld of table %s cannot be read", what, (long long)seq,
         v->table->qualified.ptr);
 }
 
@@ -111,8 +111,8 @@ static enum kl_rc verify_upload(struct verify *v, const struct kl__backup_entry 
 static enum kl_rc enter_partition(struct verify *v, struct kl_slice user, struct kl_err *err) {
     bool fits = v->table->type == KL_TABLE_USER ? kl_user_id_check(user, NULL) == KL_OK : user.len == 0;
     if (!fits) {
-        return kl_fail(err, KL_E_CORRUPT, "The backup is damaged: table %s has rows of an impossible user",
-            v->table->qualified.ptr);
+        return kl_fail(
+            err, KL_E_CORRUPT, "the backup is corrupt: table %s has rows of an invalid user", v->table->qualified.ptr);
     }
     v->inside = true;
     kl_map_put(&v->users, user, v);
@@ -140,7 +140,8 @@ static enum kl_rc verify_entry(struct verify *v, const struct kl__backup_entry *
         v->dead++;
         return KL_OK;
     default:
-        return x->index < KL_MAX(v->table->n_indexes, (size_t)1) ? KL_OK : fail_rows(v, "an index,", x->index, err);
+        return x->index < KL_MAX(v->table->n_indexes, (size_t)1) ? KL_OK
+                                                                 : fail_rows(v, "an entry of index", x->index, err);
     }
 }
 
@@ -254,7 +255,7 @@ static enum kl_rc verify_definition(void *ctx, const struct kl__backup_definitio
     case KL__BACKUP_STORAGE:
         return KL_OK;
     default:
-        return kl_fail(err, KL_E_CORRUPT, "The backup is damaged: it has a definition of an unknown kind");
+        return kl_fail(err, KL_E_CORRUPT, "the backup is corrupt: it has a definition of an unknown kind");
     }
 }
 
@@ -289,7 +290,7 @@ static enum kl_rc verify_log_files(struct verify *v, struct kl__log_folder *fold
     }
     if (rc == KL_OK && n > 0) {
         kl_rfc3339(&moment, files[n - 1].until_us);
-        say(v, "Its log has %llu commit(s) and goes to %.*s", (unsigned long long)v->commits,
+        say(v, "The log has %llu commit(s) and ends at %.*s", (unsigned long long)v->commits,
             KL_FMT(kl_buf_view(&moment)));
     }
     kl_buf_deinit(&moment);
@@ -336,14 +337,14 @@ static enum kl_rc verify_all(struct verify *v, struct kl_err *err) {
     KL_TRY(verify_log(v, err));
     v->to->progress(v->to->ctx, 1);
     if (v->changes + v->calls + v->streams + v->tokens > 0) {
-        say(v, "%llu change(s) in history, %llu durable stream(s), %llu token(s) of agents, %llu call(s)",
+        say(v, "%llu change(s) in history, %llu durable stream(s), %llu agent token(s), %llu call(s)",
             (unsigned long long)v->changes, (unsigned long long)v->streams, (unsigned long long)v->tokens,
             (unsigned long long)v->calls);
     }
     say(v, "%llu namespace(s), %llu table(s) and view(s), %llu topic(s), %llu user(s), %llu backup schedule(s)",
         (unsigned long long)v->namespaces, (unsigned long long)v->tables, (unsigned long long)v->topics,
         (unsigned long long)v->accounts, (unsigned long long)v->schedules);
-    say(v, "%u file(s), %llu bytes: the backup is whole and can be restored", kl_backup_n_files(v->backup),
+    say(v, "%u file(s), %llu bytes: the backup is complete and can be restored", kl_backup_n_files(v->backup),
         (unsigned long long)kl_backup_bytes(v->backup));
     return KL_OK;
 }
@@ -353,7 +354,7 @@ enum kl_rc kl_engine_verify_backup(const char *path, const struct kl_backup_repo
     struct verify v = {.to = to};
     char *real = realpath(path, NULL); /* a user with shell access may use symbolic links */
     if (real == NULL) {
-        return kl_fail(err, KL_E_NOT_FOUND, "There is no backup in %s that can be read: %s", path, strerror(errno));
+        return kl_fail(err, KL_E_NOT_FOUND, "there is no readable backup in %s: %s", path, strerror(errno));
     }
     enum kl_rc rc = kl_backup_open(&anywhere, real, &v.backup, err);
     free(real);

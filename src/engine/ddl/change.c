@@ -172,7 +172,7 @@ void kl__ddl_to_pool(struct kl__ddl *d, void (*step)(struct kl__ddl *d)) {
 struct kl__ddl *kl__ddl_new(struct kl__run *r, struct kl__stmt *s) {
     struct kl__ddl *d = KL_ARENA_NEW(r->x->arena, struct kl__ddl);
     if (d == NULL) {
-        r->rc = kl_fail(r->err, KL_E_NOMEM, "the request is larger than its memory");
+        r->rc = kl_fail(r->err, KL_E_NOMEM, "request exceeds its memory limit");
         kl__run_resume(r);
         return NULL;
     }

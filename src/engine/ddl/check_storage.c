@@ -23,7 +23,7 @@ struct look {
 static enum kl_rc note_object(void *ctx, const struct kl_blob_item *item, struct kl_err *err) {
     struct look *l = ctx;
     if (l->there.count >= LISTED_MAX) {
-        return kl_fail(err, KL_E_TOO_LARGE, "there are more than %d objects", LISTED_MAX);
+        return kl_fail(err, KL_E_TOO_LARGE, "the storage contains more than %d objects", LISTED_MAX);
     }
     kl_map_put(&l->there, kl_slice_str(item->path), (void *)(uintptr_t)(item->bytes + 1));
     return KL_OK;
@@ -65,7 +65,7 @@ static enum kl_rc look_at_partition(void *ctx, const struct kl_scope *scope, str
         }
         if (kl_clock_mono_ns() > l->until->deadline_ns || *l->until->cancelled) {
             rc = kl_fail(
-                err, KL_E_TIMEOUT, "the time was over after %llu archived files", (unsigned long long)l->ret->files);
+                err, KL_E_TIMEOUT, "timed out after checking %llu archived files", (unsigned long long)l->ret->files);
             break;
         }
         l->ret->files++;

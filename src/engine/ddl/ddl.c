@@ -91,8 +91,8 @@ static enum kl_rc change_in_open(struct kl__run *r, struct kl__workspace *ws, st
     if (kind == KL_PLAN_LOCK) {
         KL_TRY(kl__workspace_open(ws, p->table, d->stmt->session.user, err));
         kl__workspace_reads(ws, p->table, d->stmt->session.user);
-        kl__ddl_say(
-            d, "Table %s locked: the transaction fails if others write to it before its end", p->table->qualified.ptr);
+        kl__ddl_say(d, "Table %s locked: the transaction will fail if another transaction writes to the table first",
+            p->table->qualified.ptr);
         return KL_OK;
     }
     d->ws = ws;

@@ -43,7 +43,7 @@ static enum kl_rc look_at_null(struct pass *p, const struct kl_row_view *v, stru
     if (!val.null) {
         return KL_OK;
     }
-    return kl_fail(err, KL_E_CONSTRAINT, "Column '%s' of table %s contains NULL values and cannot be NOT NULL",
+    return kl_fail(err, KL_E_CONSTRAINT, "column \"%s\" of table \"%s\" contains NULL values and cannot be NOT NULL",
         p->t->cols[p->col].name, p->t->qualified.ptr);
 }
 
@@ -59,10 +59,11 @@ static enum kl_rc cannot_cast(struct pass *p, const struct kl_val *val, struct k
     if (may_see) {
         kl_val_to_text(val, &text);
     }
-    enum kl_rc rc = kl_fail(err, KL_E_CONSTRAINT, "Column '%s' of table %s cannot become %.*s: %s%.*s%s%.200s",
-        p->t->cols[p->col].name, p->t->qualified.ptr, KL_FMT(kl_buf_view(&type)),
-        may_see ? "the value '" : "a value of another user does not fit", (int)KL_MIN(text.len, (size_t)60),
-        text.data ? text.data : "", may_see ? "' does not fit: " : "", may_see ? why->msg : "");
+    enum kl_rc rc =
+        kl_fail(err, KL_E_CONSTRAINT, "column \"%s\" of table \"%s\" cannot be converted to %.*s: %s%.*s%s%.200s",
+            p->t->cols[p->col].name, p->t->qualified.ptr, KL_FMT(kl_buf_view(&type)),
+            may_see ? "the value '" : "a value of another user does not fit", (int)KL_MIN(text.len, (size_t)60),
+            text.data ? text.data : "", may_see ? "' does not fit: " : "", may_see ? why->msg : "");
     kl_buf_deinit(&type);
     kl_buf_deinit(&text);
     return rc;
@@ -86,7 +87,7 @@ static enum kl_rc look_at_type(struct pass *p, const struct kl_row_view *v, stru
     }
     if (made.type == KL_T_TEXT && !made.null && p->a->declared.has_modifier &&
         kl_utf8_len(kl_val_slice(&made)) > p->a->declared.modifier) {
-        return kl_fail(err, KL_E_TYPE, "Column '%s' of table %s has a value too long for type character%s(%u)",
+        return kl_fail(err, KL_E_TYPE, "column \"%s\" of table \"%s\" has a value too long for type character%s(%u)",
             p->t->cols[p->col].name, p->t->qualified.ptr, p->a->declared.name == KL_DECLARED_VARCHAR ? " varying" : "",
             p->a->declared.modifier);
     }
@@ -131,7 +132,7 @@ static enum kl_rc look_at_row(void *ctx, struct kl_slice bytes, int64_t seq, str
         rc = p->look(p, &v, err);
     }
     if (rc == KL_E_CORRUPT) {
-        kl_fail(err, rc, "a row of table %s is damaged", p->t->qualified.ptr);
+        kl_fail(err, rc, "a row of table \"%s\" is corrupt", p->t->qualified.ptr);
     }
     kl_arena_rewind(&p->arena, mark);
     return rc;
@@ -152,8 +153,9 @@ static enum kl_rc look_at_stream(struct pass *p, struct kl_err *err) {
     bool any = false;
     KL_TRY(kl__table_any_row(p->d->run->e, p->t, &any, err));
     if (any) {
-        kl_fail(err, KL_E_CONSTRAINT, "STREAM table %s is not empty and cannot be changed so", p->t->qualified.ptr);
-        kl_err_hint(err, "its rows are gone after %u seconds", p->t->options.ttl_seconds);
+        kl_fail(err, KL_E_CONSTRAINT, "cannot make this change because STREAM table \"%s\" is not empty",
+            p->t->qualified.ptr);
+        kl_err_hint(err, "Its rows expire after %u seconds.", p->t->options.ttl_seconds);
         return KL_E_CONSTRAINT;
     }
     return KL_OK;
@@ -198,9 +200,9 @@ static enum kl_rc look_at_new(struct pass *p, size_t *ret_n, struct kl_err *err)
 /* ---- checks for each operation ---- */
 
 static enum kl_rc fail_not_empty(const struct pass *p, struct kl_err *err) {
-    kl_fail(err, KL_E_CONSTRAINT, "Column '%.*s' is NOT NULL and has no DEFAULT: table %s is not empty",
+    kl_fail(err, KL_E_CONSTRAINT, "cannot add NOT NULL column \"%.*s\" without a DEFAULT: table \"%s\" is not empty",
         KL_FMT(p->a->add.name), p->t->qualified.ptr);
-    kl_err_hint(err, "give the column a DEFAULT, or leave out NOT NULL");
+    kl_err_hint(err, "Give the column a DEFAULT, or omit NOT NULL.");
     return KL_E_CONSTRAINT;
 }
 
@@ -297,9 +299,8 @@ static enum kl_rc look_inside(struct pass *p, struct kl_err *err) {
     }
     if (p->t->type == KL_TABLE_STREAM && !kl__workspace_has_made(p->d->ws, p->t->id)) {
         kl_fail(err, KL_E_UNSUPPORTED,
-            "this change of STREAM table %s depends on its rows, which are no part of a transaction",
-            p->t->qualified.ptr);
-        kl_err_hint(err, "Make it before BEGIN or after COMMIT.");
+            "this change of STREAM table \"%s\" depends on its rows, which are not transactional", p->t->qualified.ptr);
+        kl_err_hint(err, "Run the statement before BEGIN or after COMMIT.");
         return KL_E_UNSUPPORTED;
     }
     p->look = p->look != NULL ? p->look : found_any;
@@ -364,7 +365,7 @@ void kl__ddl_alter_start(struct kl__ddl *d) {
     struct pass *p = KL_ARENA_NEW(r->x->arena, struct pass);
     kl_err_clear(r->err);
     if (p == NULL) {
-        kl__ddl_answer(d, kl_fail(r->err, KL_E_NOMEM, "the request is larger than its memory"));
+        kl__ddl_answer(d, kl_fail(r->err, KL_E_NOMEM, "request exceeds its memory limit"));
         return;
     }
     *p = (struct pass){.d = d, .t = d->stmt->bound.plan->table, .a = d->stmt->bound.plan->alter};
@@ -436,8 +437,8 @@ static enum kl_rc check_expressions(struct kl__ddl *d, const struct kl_table *t,
         struct kl_expr *e;
         enum kl_rc rc = c->def.kind == KL_DEFAULT_EXPR ? kl_sql_bind_default(c, d->run->x->arena, &e, err) : KL_OK;
         if (rc != KL_OK) {
-            kl_err_prefix(err, "The default of column '%s' does not fit its new type", c->name);
-            kl_err_hint(err, "ALTER COLUMN %s DROP DEFAULT first", c->name);
+            kl_err_prefix(err, "the default of column \"%s\" is not valid for its new type", c->name);
+            kl_err_hint(err, "Run ALTER COLUMN %s DROP DEFAULT first.", c->name);
             return rc;
         }
     }

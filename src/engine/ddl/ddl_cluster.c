@@ -92,7 +92,7 @@ static enum kl_rc do_here(struct kl_engine *e, const char *action, struct outcom
         return c != NULL ? kl_cluster_clear(c, &o->cleared, err) : KL_OK;
     }
     if (strcmp(action, "rebalance") != 0) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "cluster/%s is a question of a newer KalamDB", action);
+        return kl_fail(err, KL_E_UNSUPPORTED, "request \"cluster/%s\" requires a newer version of KalamDB", action);
     }
     if (c != NULL) {
         kl_cluster_rebalance(c);
@@ -160,7 +160,7 @@ static size_t do_everywhere(struct kl_engine *e, const char *action, struct outc
         if (i == 0) {
             rc = do_here(e, action, o, &o->err);
         } else if (strcmp(kl_cluster_status(&s, &s.members[i]), "offline") == 0) {
-            rc = kl_fail(&o->err, KL_E_IO, "node %u does not answer", o->node);
+            rc = kl_fail(&o->err, KL_E_IO, "node %u is not responding", o->node);
         } else {
             rc = ask(e, action, o, &o->err);
         }
@@ -178,8 +178,8 @@ void kl__ddl_cluster_serve(struct kl_engine *e) {
 /* ---- statements ---- */
 
 static enum kl_rc fail_alone(struct kl_err *err) {
-    kl_fail(err, KL_E_EXEC, "This server runs by itself: there is no cluster");
-    kl_err_hint(err, "Servers become a cluster by cluster.peers in their configuration.");
+    kl_fail(err, KL_E_EXEC, "this server is not part of a cluster");
+    kl_err_hint(err, "To form a cluster, set cluster.peers in the configuration of each server.");
     return KL_E_EXEC;
 }
 
@@ -285,8 +285,8 @@ static void record(struct kl__ddl *d) {
     if (kl__audit_of(d->stmt->bound.plan, &d->stmt->session, d->run->x->arena, &entry)) {
         entry.details = d->stmt->inner;
         if (kl__audit_now(d->run->e, &entry, &err) != KL_OK) {
-            kl_log_warn("audit", "%.*s by %.*s is recorded here alone: %s", KL_FMT(entry.details), KL_FMT(entry.actor),
-                err.msg);
+            kl_log_warn("audit", "%.*s by %.*s could not be written to the audit log: %s", KL_FMT(entry.details),
+                KL_FMT(entry.actor), err.msg);
         }
     }
 }

@@ -35,9 +35,7 @@ struct kl__ctas {
 
 /* ---- the query ---- */
 
-static enum kl_rc no_memory(struct kl_err *err) {
-    return kl_fail(err, KL_E_NOMEM, "the request is larger than its memory");
-}
+static enum kl_rc no_memory(struct kl_err *err) { return kl_fail(err, KL_E_NOMEM, "request exceeds its memory limit"); }
 
 /* Receives the query's columns, omits `_seq` and `_deleted`, and derives the table's column definitions from the
  * rest. */
@@ -214,7 +212,7 @@ static void table_created(struct kl__ddl *d) {
     if (rc != KL_OK) {
         struct kl_err err;
         kl_err_clear(&err);
-        kl_fail(&err, rc, "the server is overloaded or stopping");
+        kl_fail(&err, rc, "the server is overloaded or shutting down");
         give_up(c, rc, &err);
     }
 }
@@ -265,7 +263,7 @@ static enum kl_rc run_inside(struct kl__ctas *c, struct kl_err *err) {
     struct kl__ddl *d = c->d;
     const struct kl_plan *p = d->stmt->bound.plan;
     if (p->create->type == KL_TABLE_STREAM) {
-        return kl_fail(err, KL_E_EXEC, "rows of a STREAM table are no part of a transaction");
+        return kl_fail(err, KL_E_EXEC, "cannot insert rows into a STREAM table inside a transaction");
     }
     KL_TRY(open_tables(d, p->query, err));
     if (p->with_data) {
@@ -296,7 +294,8 @@ static enum kl_rc end_statement(struct kl__ddl *d, enum kl_rc rc) {
     if (c->dropping && rc != KL_OK && c->rc == KL_E_NOT_LEADER) {
         /* returning KL_E_NOT_LEADER would cause the request to be retried */
         return kl_fail(d->run->err, KL_E_COMMIT_UNKNOWN,
-            "The cluster's leader changed: table %.*s.%.*s was made, but not filled. Drop it, and try again",
+            "the cluster leader changed after table \"%.*s.%.*s\" was created but before its rows were inserted; drop "
+            "the table and try again",
             KL_FMT(d->def.ns), KL_FMT(d->def.name));
     }
     if (c->dropping) { /* report the insert's error, not the result of the drop */

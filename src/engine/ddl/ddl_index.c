@@ -35,7 +35,7 @@ static enum kl_rc primary_key(
         KL_TRY(kl_table_get(e->t, view, e->t->pk[i], &w->scratch, &vals[i]));
         if (vals[i].null) {
             return kl_fail(err, KL_E_CONSTRAINT,
-                "Column '%s' of table %s contains NULL values and cannot be a PRIMARY KEY",
+                "column \"%s\" of table \"%s\" contains NULL values and cannot be a PRIMARY KEY",
                 e->t->cols[e->t->pk[i]].name, e->t->qualified.ptr);
         }
     }
@@ -68,12 +68,13 @@ static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct 
     kl_arena_reset(&w->scratch);
     KL_GROW(e->all, e->cap, e->n + 1);
     e->all[e->n++] = (struct entry){seq, kl_arena_dup(&e->arena, kl_key_view(&key)), sole};
-    return e->all[e->n - 1].key.ptr != NULL
-               ? KL_OK
-               : kl_fail(err, KL_E_TOO_LARGE,
-                     "table %s has too many rows for an index inside a transaction; create "
-                     "it after COMMIT",
-                     e->t->qualified.ptr);
+    if (e->all[e->n - 1].key.ptr == NULL) {
+        kl_fail(err, KL_E_TOO_LARGE, "table \"%s\" has too many rows to build an index inside a transaction",
+            e->t->qualified.ptr);
+        kl_err_hint(err, "Create the index after COMMIT.");
+        return KL_E_TOO_LARGE;
+    }
+    return KL_OK;
 }
 
 /* Writes one primary key entry to the batch, or deletes it if e->removes is set. Fails on a duplicate key. */

@@ -66,7 +66,7 @@ static enum kl_rc try_table(
     char id[KL__JOB_ID_BYTES];
     bool any;
     if (d->run->x->cancelled) {
-        return kl_fail(err, KL_E_CANCELLED, "the client has gone");
+        return kl_fail(err, KL_E_CANCELLED, "the client has disconnected");
     }
     n->tables++;
     KL_TRY(has_work(d->run->e, w, t, &any, err));
@@ -98,7 +98,7 @@ static enum kl_rc say_tally(struct kl__ddl *d, const struct work *w, const struc
         return KL_OK;
     }
     if (!w->only_hot) {
-        return kl_fail(err, KL_E_NOT_FOUND, "Namespace '%.*s' has no USER or SHARED tables", KL_FMT(ns));
+        return kl_fail(err, KL_E_NOT_FOUND, "namespace \"%.*s\" has no USER or SHARED tables", KL_FMT(ns));
     }
     kl__ddl_say(d, "Storage %s skipped: no pending writes in namespace '%.*s'", w->noun, KL_FMT(ns));
     return KL_OK;

@@ -21,7 +21,8 @@ static enum kl_rc check_policy(struct kl_catalog *catalog, const struct kl_sessi
     }
     kl_fail(err, KL_E_EXEC, "cannot make this change because policy \"%s\" on table %s depends on what it changes",
         p->name, before->qualified.ptr);
-    kl_err_hint(err, "DROP POLICY, make the change, and create the policy again: in one transaction nobody notices.");
+    kl_err_hint(err, "Drop the policy, make the change and create the policy again. Use one transaction so that other "
+                     "sessions never see the table without it.");
     return KL_E_EXEC;
 }
 

@@ -62,7 +62,7 @@ static enum kl_rc update_partition(void *ctx, const struct kl_scope *scope, stru
     as.session = &session;
     as.last_ids = NULL;
     if (session.user.ptr == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "the request is larger than its memory");
+        return kl_fail(err, KL_E_NOMEM, "request exceeds its memory limit");
     }
     KL_TRY(bind_update(x, &session, &update, err));
     struct kl__write write = {.ctx = &as, .bound = &update};
@@ -74,7 +74,8 @@ static enum kl_rc update_partition(void *ctx, const struct kl_scope *scope, stru
     if (is_others && rc != KL_OK && rc != KL_E_CANCELLED && rc != KL_E_TIMEOUT) {
         /* the original error may quote the other user's values */
         kl_err_clear(err);
-        return kl_fail(err, rc, "a row of another user in table %s cannot get its new value", x->t->qualified.ptr);
+        return kl_fail(
+            err, rc, "cannot compute the new value for a row of another user in table \"%s\"", x->t->qualified.ptr);
     }
     return rc;
 }
@@ -86,8 +87,10 @@ static enum kl_rc update(struct rewrite *x, const char *assignments, struct kl_e
     x->sql = assignments == NULL ? NULL
                                  : kl_arena_printf(x->d->run->x->arena, "UPDATE \"%s\".\"%s\" SET %s WHERE TRUE",
                                        x->t->ns, x->t->name, assignments);
-    KL_TRY(x->sql != NULL ? bind_update(x, &session, &tried, err)
-                          : kl_fail(err, KL_E_NOMEM, "the request is larger than its memory"));
+    if (x->sql == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "request exceeds its memory limit");
+    }
+    KL_TRY(bind_update(x, &session, &tried, err));
     kl_bound_release(&tried);
     KL_TRY(kl__journal_rewrites(kl__writer_current(), &x->d->stmt->session, x->t->id, err));
     return kl__workspace_each_partition(x->d->ws, x->t->id, update_partition, x, err);
@@ -103,10 +106,11 @@ static enum kl_rc refuse_source(const struct kl_table *t, struct kl_err *err) {
         const struct kl_topic *topic = kl_cat_topic_at(cat, i);
         for (size_t k = 0; k < topic->n_sources; k++) {
             if (topic->sources[k].table_id == t->id && topic->sources[k].op == KL_CHANGE_UPDATE) {
-                kl_fail(err, KL_E_EXEC, "USING writes every row twice, and topic %s takes the updates of table %s",
+                kl_fail(err, KL_E_EXEC,
+                    "USING writes every row twice, and topic \"%s\" publishes the updates of table \"%s\"",
                     topic->qualified.ptr, t->qualified.ptr);
                 kl_err_hint(
-                    err, "ALTER TOPIC %s DROP SOURCE %s ON UPDATE first", topic->qualified.ptr, t->qualified.ptr);
+                    err, "Run ALTER TOPIC %s DROP SOURCE %s ON UPDATE first.", topic->qualified.ptr, t->qualified.ptr);
                 return KL_E_EXEC;
             }
         }
@@ -157,7 +161,7 @@ enum kl_rc kl__ddl_rewrite(struct kl__ddl *d, struct kl_err *err) {
         KL_TRY(alter(&x, *a));
         KL_TRY(update(&x, kl_arena_printf(d->run->x->arena, "\"%.*s\" = DEFAULT", KL_FMT(a->add.name)), err));
     }
-    kl__ddl_say(d, "Table %s altered successfully: every row has its value in column %.*s", x.t->qualified.ptr,
+    kl__ddl_say(d, "Table %s altered successfully: column %.*s was written for every row", x.t->qualified.ptr,
         KL_FMT(a->op == KL_ALTER_ADD ? a->add.name : a->column));
     kl__ddl_to_writer(d, end_op);
     return d->rc;

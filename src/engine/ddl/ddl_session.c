@@ -42,7 +42,7 @@ void kl__ddl_kill_session(struct kl__ddl *d) {
         rc = kl_login_each(d->run->e->o.tokens, kl_role_is_admin(s->role) ? KL_SLICE_NONE : s->user, compare, x, err);
     }
     if (rc != KL_E_END) {
-        kl__ddl_answer(d, rc != KL_OK ? rc : kl_fail(err, KL_E_NOT_FOUND, "Session '%.*s' not found", KL_FMT(id)));
+        kl__ddl_answer(d, rc != KL_OK ? rc : kl_fail(err, KL_E_NOT_FOUND, "session \"%.*s\" not found", KL_FMT(id)));
         return;
     }
     d->ctx = &x->found;

@@ -26,10 +26,10 @@ struct change {
 };
 
 static enum kl_rc new_change(struct kl__ddl *d, struct change **ret, struct kl_err *err) {
-    KL_TRY(kl_format_need(KL_FORMAT_AGENTS, "A standing query", err));
+    KL_TRY(kl_format_need(KL_FORMAT_AGENTS, "a standing query", err));
     d->ctx = *ret = KL_ARENA_NEW(d->run->x->arena, struct change);
     if (*ret == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the request is larger than its memory");
+        return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
     (*ret)->ddl = d;
     return KL_OK;
@@ -56,7 +56,8 @@ static enum kl_rc refuse_views(const struct kl__standing_definition *q, const st
         return KL_OK;
     }
     kl_fail(err, KL_E_UNSUPPORTED, "a standing query cannot read views, such as %s", n.view->qualified.ptr);
-    kl_err_hint(err, "Select from the view's table: SHOW CREATE TABLE %s has its query.", n.view->qualified.ptr);
+    kl_err_hint(err, "Select from the underlying table instead. SHOW CREATE TABLE %s shows the view's query.",
+        n.view->qualified.ptr);
     return KL_E_UNSUPPORTED;
 }
 
@@ -67,7 +68,7 @@ static enum kl_rc define_query(struct change *c, struct kl_slice written, struct
     struct kl_engine *e = c->ddl->run->e;
     struct kl_arena *arena = c->ddl->run->x->arena;
     if (kl__standing_count(e) >= KL__STANDING_MAX) {
-        return kl_fail(err, KL_E_TOO_LARGE, "There may be at most %d standing queries", KL__STANDING_MAX);
+        return kl_fail(err, KL_E_TOO_LARGE, "too many standing queries (at most %d)", KL__STANDING_MAX);
     }
     q->text = written;
     q->ns = c->ddl->stmt->session.ns;
@@ -86,9 +87,10 @@ static enum kl_rc define_query(struct change *c, struct kl_slice written, struct
     q->id = kl_snowflake_next(e->o.ids);
     q->created_us = kl_clock_wall_us();
     KL_TRY(refuse_views(q, ctx.cat, err));
-    return q->table_ns.ptr != NULL && q->table_name.ptr != NULL
-               ? KL_OK
-               : kl_fail(err, KL_E_TOO_LARGE, "the request is larger than its memory");
+    if (q->table_ns.ptr == NULL || q->table_name.ptr == NULL) {
+        return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+    }
+    return KL_OK;
 }
 
 /* ---- backfill ---- */
@@ -100,7 +102,7 @@ static void fill_in_pool(struct kl__ddl *d) {
     struct kl_err ignored = {0};
     if (kl__standing_fill(d->run->e, kl__standing_key_view(&c->key), &d->run->ctx.until, &ignored) != KL_OK) {
         size_t len = strlen(d->message);
-        snprintf(d->message + len, sizeof(d->message) - len, ". It catches up with its rows in the background");
+        snprintf(d->message + len, sizeof(d->message) - len, ". Existing rows are being processed in the background");
     }
     kl__ddl_answer(d, KL_OK);
 }
@@ -146,9 +148,9 @@ static enum kl_rc check_number(const struct change *c, struct kl_batch *batch, s
     if (n < c->most) {
         return KL_OK;
     }
-    kl_fail(err, KL_E_TOO_LARGE, "Topic '%.*s.%.*s' takes at most %u queries of one user", KL_FMT(p->ns),
+    kl_fail(err, KL_E_TOO_LARGE, "topic \"%.*s.%.*s\" allows at most %u queries per user", KL_FMT(p->ns),
         KL_FMT(p->topic), c->most);
-    kl_err_hint(err, "system.topic_queries lists them; ALTER TOPIC .. DROP QUERY makes room.");
+    kl_err_hint(err, "List the queries in system.topic_queries, and remove one with ALTER TOPIC ... DROP QUERY.");
     return KL_E_TOO_LARGE;
 }
 
@@ -171,7 +173,7 @@ static enum kl_rc apply_change(struct kl__cmd *cmd, struct kl__writer *w, struct
     const struct kl_plan_standing *p = plan->standing;
     bool adds = q->text.len > 0;
     if (q->user.len > 0 && kl__is_erased_since(w->engine, q->user, c->ddl->run->ctx.begun_ns)) {
-        return kl_fail(&cmd->err, KL_E_NOT_FOUND, "User '%.*s' was dropped", KL_FMT(q->user));
+        return kl_fail(&cmd->err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(q->user));
     }
     enum kl_rc rc = kl_batch_get(s->batch, KL_CF_DEAD, kl__standing_key_view(&c->key), &w->value, &cmd->err);
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
@@ -233,8 +235,9 @@ static enum kl_rc check_caller(struct change *c, const struct kl_topic *topic, s
     bool drops = d->stmt->bound.plan->standing->query.len == 0;
     bool is_invited = as.role >= KL_ROLE_USER && (drops ? user.len > 0 : c->definition.is_limited);
     if (!kl_role_is_admin(as.role) && !is_invited) {
-        kl_fail(err, KL_E_PERMISSION_DENIED, "Topic '%s' takes no queries of users", topic->qualified.ptr);
-        kl_err_hint(err, "An administrator allows them: ALTER TOPIC %s SET (user_queries = 10).", topic->qualified.ptr);
+        kl_fail(err, KL_E_PERMISSION_DENIED, "topic \"%s\" does not allow user queries", topic->qualified.ptr);
+        kl_err_hint(
+            err, "An administrator can allow them with ALTER TOPIC %s SET (user_queries = 10).", topic->qualified.ptr);
         return KL_E_PERMISSION_DENIED;
     }
     if (user.len == 0 || kl_slice_eq(user, as.user)) {

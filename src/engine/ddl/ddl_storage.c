@@ -29,12 +29,12 @@ static enum kl_rc find_secret(
     *ret = kl_slice_str(e->o.credentials_secret);
     if (ret->len == 0) {
         kl_fail(err, KL_E_UNSUPPORTED,
-            "A storage of type '%s' has credentials, which need a secret to be encrypted with: set "
-            "storage.credentials_secret or "
+            "a storage of type \"%s\" needs a secret to encrypt its credentials: set storage.credentials_secret or "
             "KALAMDB_STORAGE_CREDENTIALS_SECRET and restart the server",
             s->type);
-        kl_err_hint(err, "e.g. to the output of `openssl rand -hex 32`; keep it, the credentials "
-                         "cannot be read without");
+        kl_err_hint(err, "Generate a secret with `openssl rand -hex 32`, for example. Keep it safe, because the "
+                         "credentials cannot be "
+                         "decrypted without it.");
         return KL_E_UNSUPPORTED;
     }
     return KL_OK;
@@ -185,7 +185,7 @@ static bool check_files(struct kl__ddl *d, const struct kl_storage *s, struct kl
         snprintf(p->error, sizeof(p->error), "%s", err.msg);
     }
     if (files.bad > 0) {
-        snprintf(p->error, sizeof(p->error), "%llu of %llu archived files are missing or damaged, the first: %s",
+        snprintf(p->error, sizeof(p->error), "%llu of %llu archived files are missing or corrupt; first error: %s",
             (unsigned long long)files.bad, (unsigned long long)files.files, files.first);
     }
     return files.bad == 0;
@@ -234,11 +234,12 @@ static enum kl_rc must_be_empty(struct kl_engine *e, struct kl_slice id, struct 
     struct leftovers l = {.storage_id = id};
     KL_TRY(kl__cleanup_each_file(e, count_file, &l, err));
     KL_TRY(kl__garbage_each(e, count_file, &l, err));
-    return l.files == 0 ? KL_OK
-                        : kl_fail(err, KL_E_EXEC,
-                              "Cannot drop storage '%.*s': %llu file(s) of dropped tables or users "
-                              "are still being removed from it",
-                              KL_FMT(id), (unsigned long long)l.files);
+    if (l.files > 0) {
+        return kl_fail(err, KL_E_EXEC,
+            "Cannot drop storage '%.*s': %llu file(s) of dropped tables or users are still being removed from it",
+            KL_FMT(id), (unsigned long long)l.files);
+    }
+    return KL_OK;
 }
 
 /* Removes the storage's garbage files until none are left or the deadline passes. Polling is necessary because a
@@ -254,16 +255,15 @@ static enum kl_rc wait_until_empty(struct kl__ddl *d, const char *id, struct kl_
         enum kl_rc removed = kl__garbage_clear(e, id, POLL_MS, &why);
         if (removed != KL_OK && removed != KL_E_TIMEOUT && removed != KL_E_CLUSTER_UNAVAILABLE) {
             kl_fail(err, removed,
-                "Cannot drop storage '%s': files of dropped tables or users cannot be removed from "
-                "it: %s",
-                id, why.msg);
+                "Cannot drop storage '%s': files of dropped tables or users cannot be removed from it: %s", id,
+                why.msg);
             rc = removed;
             break;
         }
         nanosleep(&(struct timespec){.tv_nsec = POLL_MS * 1000000}, NULL);
     }
     if (rc != KL_OK) {
-        kl_err_hint(err, "DROP STORAGE .. FORCE leaves them there");
+        kl_err_hint(err, "Use DROP STORAGE ... FORCE to leave the files in place.");
     }
     return rc;
 }
@@ -322,10 +322,10 @@ static enum kl_rc must_be_unused(
                             ? kl__each_in(e, KL_CF_SEG, x.partition.table->id, search_partition, &x, err)
                             : KL_OK;
         if (rc == KL_E_END) {
-            kl_fail(err, KL_E_EXEC, "Cannot drop storage '%.*s': archived rows of table %s still lie in it", KL_FMT(id),
+            kl_fail(err, KL_E_EXEC, "Cannot drop storage '%.*s': it still contains archived rows of table %s",
+                KL_FMT(id), x.partition.table->qualified.ptr);
+            kl_err_hint(err, "Run STORAGE COMPACT TABLE %s to move the rows to their current storage.",
                 x.partition.table->qualified.ptr);
-            kl_err_hint(
-                err, "STORAGE COMPACT TABLE %s moves them to where they belong now", x.partition.table->qualified.ptr);
             return KL_E_EXEC;
         }
         KL_TRY(rc);

@@ -8,7 +8,7 @@
 enum kl_rc kl__ddl_create_namespace(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     if (kl_slice_eq_str(kl_cat_resolve_namespace(kl__writer_current()->cat, p->name), "default")) {
-        kl__ddl_say(d, "Namespace '%.*s' already exists: it is another name of 'default'", KL_FMT(p->name));
+        kl__ddl_say(d, "Namespace '%.*s' already exists: it is an alias of 'default'", KL_FMT(p->name));
         return KL_E_UNCHANGED;
     }
     enum kl_rc rc = kl_cat_create_namespace(d->catalog, p->name, kl_clock_wall_us(), err);
@@ -43,7 +43,8 @@ static enum kl_rc check_is_empty(const struct kl_cat *cat, struct kl_slice ns, s
     }
     kl_fail(err, KL_E_EXEC, "cannot drop schema %.*s because other objects depend on it", KL_FMT(ns));
     kl_err_hint(err,
-        "DROP SCHEMA %.*s CASCADE drops its tables, views, types and topics (%zu) too, with the rows of all users.",
+        "Use DROP SCHEMA %.*s CASCADE to also drop its tables, views, types and topics (%zu), including the rows of "
+        "all users.",
         KL_FMT(ns), n);
     return KL_E_EXEC;
 }
@@ -131,7 +132,8 @@ static enum kl_rc check_unreferenced(struct kl__ddl *d, const struct kl_table *t
             kl_fail(err, KL_E_EXEC,
                 "cannot drop table %s because other objects depend on it: constraint %s on table %s references it",
                 t->name, r.key->name, r.child->name);
-            kl_err_hint(err, "DROP TABLE .. CASCADE drops the constraint too; the rows of %s stay.", r.child->name);
+            kl_err_hint(err, "Use DROP TABLE ... CASCADE to drop the constraint too. The rows of %s are not deleted.",
+                r.child->name);
             return KL_E_EXEC;
         }
     }
@@ -150,8 +152,8 @@ enum kl_rc kl__ddl_drop_table(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_STALE_PLAN;
     }
     if (t->type == KL_TABLE_VIEW) {
-        kl_fail(err, KL_E_INVALID_SQL, "'%s' is a view", t->qualified.ptr);
-        kl_err_hint(err, "DROP VIEW removes it");
+        kl_fail(err, KL_E_INVALID_SQL, "\"%s\" is a view", t->qualified.ptr);
+        kl_err_hint(err, "Use DROP VIEW to remove a view.");
         return KL_E_INVALID_SQL;
     }
     if (!p->cascade) {

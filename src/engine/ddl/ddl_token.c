@@ -51,14 +51,16 @@ static enum kl_rc check_owner(const struct token_stmt *x, const struct kl_user *
     }
     if (p->scopes & ~kl_agent_scopes_of_user(u)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED,
-            "A token cannot do more than its user: the scope 'define' needs the role service or above, and "
-            "'%.*s' has the role %s%s",
+            "a token cannot have more privileges than its user: scope \"define\" requires role service or above, and "
+            "user \"%.*s\" has role %s%s",
             KL_FMT(u->id), kl_role_name(u->role), u->role == KL_ROLE_SERVICE ? " but is bound with FOR" : "");
     }
     bool is_long = p->expires_us == 0 || p->expires_us - x->now_us > USERS_MAX_DAYS * KL_US_PER_DAY;
-    return is_long && x->stmt->session.actor_role < KL_ROLE_SERVICE
-               ? kl_fail(err, KL_E_PERMISSION_DENIED, "A token that a user makes lasts at most %d days", USERS_MAX_DAYS)
-               : KL_OK;
+    if (is_long && x->stmt->session.actor_role < KL_ROLE_SERVICE) {
+        return kl_fail(
+            err, KL_E_PERMISSION_DENIED, "a token created by a user must expire within %d days", USERS_MAX_DAYS);
+    }
+    return KL_OK;
 }
 
 /* Removes a token that is no longer valid if the new token reuses its name or the user is at the token limit. Fails if
@@ -67,8 +69,9 @@ static enum kl_rc make_room(const struct token_stmt *x, struct kl_batch *b, stru
     struct kl_slice name = x->stmt->bound.plan->name;
     struct kl_agent_token old = {.user = x->user};
     if (x->named_holds) {
-        kl_fail(err, KL_E_EXISTS, "Token '%.*s' already exists", KL_FMT(name));
-        kl_err_hint(err, "Its secret cannot be shown again: DROP TOKEN and make it anew, or choose another name.");
+        kl_fail(err, KL_E_EXISTS, "token \"%.*s\" already exists", KL_FMT(name));
+        kl_err_hint(
+            err, "Its secret cannot be shown again. Use DROP TOKEN and create it again, or choose another name.");
         return KL_E_EXISTS;
     }
     if (x->named[0] == '\0' && x->count < KL_AGENT_TOKENS_MAX) {
@@ -76,7 +79,8 @@ static enum kl_rc make_room(const struct token_stmt *x, struct kl_batch *b, stru
     }
     memcpy(old.agent.id, x->named[0] != '\0' ? x->named : x->ended, sizeof(old.agent.id));
     if (old.agent.id[0] == '\0') {
-        return kl_fail(err, KL_E_INVALID_INPUT, "A user has at most %d tokens: DROP TOKEN one of system.tokens",
+        return kl_fail(err, KL_E_INVALID_INPUT,
+            "a user can have at most %d tokens; use DROP TOKEN to remove one of those in system.tokens",
             KL_AGENT_TOKENS_MAX);
     }
     kl_agent_token_remove(b, &old);
@@ -88,7 +92,7 @@ static enum kl_rc create_token(struct token_stmt *x, struct kl_batch *b, struct 
     const struct kl_plan *plan = x->stmt->bound.plan;
     const struct kl_plan_token *p = plan->token;
     struct kl_user u;
-    KL_TRY(kl_format_need(KL_FORMAT_AGENTS, "A token", err));
+    KL_TRY(kl_format_need(KL_FORMAT_AGENTS, "a token", err));
     KL_TRY(kl_user_get_in_batch(b, x->stmt->session.actor, arena, &u, err));
     if (u.token_epoch != x->actor_epoch) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
@@ -124,11 +128,11 @@ static enum kl_rc change_token(struct token_stmt *x, struct kl_batch *b, struct 
     enum kl_rc rc = kl_agent_token_get(NULL, b, id, arena, t, err);
     if (rc == KL_E_NOT_FOUND) {
         bool may_be_for = p->user.len == 0 && x->stmt->session.role >= KL_ROLE_SERVICE;
-        return plan->if_exists
-                   ? KL_E_UNCHANGED
-                   : kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' has no token '%.*s': see system.tokens%s",
-                         KL_FMT(x->user), KL_FMT(plan->name),
-                         may_be_for ? ". That of another user needs FOR USER, or --for in kalam token" : "");
+        if (plan->if_exists) {
+            return KL_E_UNCHANGED;
+        }
+        return kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" has no token \"%.*s\"; see system.tokens%s", KL_FMT(x->user),
+            KL_FMT(plan->name), may_be_for ? "; for another user's token, add FOR USER, or --for in kalam token" : "");
     }
     KL_TRY(rc);
     t->agent.max_reads = p->set_max_reads ? p->max_reads : t->agent.max_reads;
@@ -244,13 +248,13 @@ static enum kl_rc post_token(struct kl__run *r, struct kl__stmt *s) {
     }
     KL_ASSERT(owner.agent == NULL); /* sql/bind_agent.c rejects token statements from agents */
     if (owner.role < KL_ROLE_USER) {
-        return kl_fail(r->err, KL_E_PERMISSION_DENIED, "Tokens belong to users: log in first");
+        return kl_fail(r->err, KL_E_PERMISSION_DENIED, "managing tokens requires a logged-in user");
     }
     KL_TRY(kl_engine_may_record(r->e, r->err));
     enum kl_rc rc = target.len > 0 ? kl_engine_act_as(r->e, &owner, target, r->x->arena, r->err) : KL_OK;
     if (rc == KL_E_NOT_FOUND) { /* replace the message, which refers to EXECUTE AS USER */
         kl_fail(r->err, rc, "User '%.*s' not found", KL_FMT(target));
-        kl_err_hint(r->err, "system.users has the ids; CREATE USER makes one.");
+        kl_err_hint(r->err, "User IDs are listed in system.users. Use CREATE USER to add a user.");
     }
     KL_TRY(rc);
     x->run = r;

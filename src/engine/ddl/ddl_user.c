@@ -43,7 +43,8 @@ static enum kl_rc check_service(struct user_stmt *u, struct kl_err *err) {
     KL_TRY(kl_user_get(u->run->e->o.store, s->user, u->run->x->arena, &service, err));
     if (!service.create_role) {
         enum kl_rc rc = kl_auth_may(s->role, KL_MAY_USER_DDL, err);
-        kl_err_hint(err, "with ALTER USER .. CREATEROLE an administrator lets a service account create and drop users");
+        kl_err_hint(err,
+            "An administrator can allow a service account to create and drop users with ALTER USER ... CREATEROLE.");
         return rc;
     }
     if (!kl_acts_for_user(service.acts_for, p->id)) {
@@ -52,7 +53,7 @@ static enum kl_rc check_service(struct user_stmt *u, struct kl_err *err) {
     }
     if (plan->kind == KL_PLAN_CREATE_USER && (p->role != KL_ROLE_USER || p->auth_type != KL_AUTH_PASSWORD)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED,
-            "A service account creates users of the role user only, and none WITH OAUTH or INTERNAL");
+            "a service account can only create users with role user, and not WITH OAUTH or INTERNAL");
     }
     return KL_OK;
 }
@@ -69,20 +70,22 @@ static enum kl_rc check_role(struct user_stmt *u, const struct kl_user *target, 
     }
     if (actor < KL_ROLE_SYSTEM && target != NULL && target->role == KL_ROLE_SYSTEM) {
         return kl_fail(err, KL_E_PERMISSION_DENIED,
-            "Only a System user may change user '%.*s', which has the System role", KL_FMT(target->id));
+            "only a System user may change user \"%.*s\", which has the System role", KL_FMT(target->id));
     }
     if (actor == KL_ROLE_SERVICE && u->stmt->bound.plan->kind == KL_PLAN_DROP_USER && target->role > KL_ROLE_USER) {
         return kl_fail(err, KL_E_PERMISSION_DENIED,
-            "A service account drops users of the role user only: '%.*s' has another", KL_FMT(target->id));
+            "a service account can only drop users with role user, and user \"%.*s\" has a different role",
+            KL_FMT(target->id));
     }
     return KL_OK;
 }
 
 static enum kl_rc check_service_options(const struct kl_plan_user *p, enum kl_role role, struct kl_err *err) {
-    return !(p->set_acts_for || p->create_role) || role == KL_ROLE_SERVICE
-               ? KL_OK
-               : kl_fail(err, KL_E_INVALID_INPUT, "%s is for service accounts: '%.*s' has the role %s",
-                     p->set_acts_for ? "FOR" : "CREATEROLE", KL_FMT(p->id), kl_role_name(role));
+    if ((p->set_acts_for || p->create_role) && role != KL_ROLE_SERVICE) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "%s is for service accounts, but user \"%.*s\" has role %s",
+            p->set_acts_for ? "FOR" : "CREATEROLE", KL_FMT(p->id), kl_role_name(role));
+    }
+    return KL_OK;
 }
 
 static enum kl_rc save_user(struct user_stmt *u, struct kl__shard *s, const struct kl_user *user, struct kl_err *err) {
@@ -92,7 +95,7 @@ static enum kl_rc save_user(struct user_stmt *u, struct kl__shard *s, const stru
 
 /* Reports that the user record has changed since hash_password read it. */
 static enum kl_rc changed_meanwhile(const struct kl_plan_user *p, struct kl_err *err) {
-    return kl_fail(err, KL_E_EXEC, "User '%.*s' was changed at the same moment, try again", KL_FMT(p->id));
+    return kl_fail(err, KL_E_EXEC, "user \"%.*s\" was changed concurrently; try again", KL_FMT(p->id));
 }
 
 /* Checks the result of looking up the user that CREATE USER is about to create. Fails if the user exists, unless IF NOT
@@ -107,8 +110,8 @@ static enum kl_rc find_older(
     KL_TRY(found);
     if (old->deleted_us != 0) {
         return kl_fail(err, KL_E_EXISTS,
-            "User '%.*s' already exists and was dropped: RESTORE USER brings him back, DROP USER … IMMEDIATELY erases "
-            "him",
+            "User '%.*s' already exists and was dropped; use RESTORE USER to restore the user, or DROP USER ... "
+            "IMMEDIATELY to erase the user",
             KL_FMT(old->id));
     }
     *ret_skip = plan->if_not_exists;
@@ -164,7 +167,7 @@ static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl
         return kl_fail(err, KL_E_NOT_FOUND, "Storage '%.*s' does not exist", KL_FMT(p->storage_id));
     }
     if (p->set_role && is_root(p->id) && p->role != KL_ROLE_SYSTEM) {
-        return kl_fail(err, KL_E_EXEC, "User 'root' keeps the System role");
+        return kl_fail(err, KL_E_EXEC, "user \"root\" must keep the System role");
     }
     if (p->set_password &&
         (u->hash[0] == '\0' || (u->old_hash[0] != '\0' && !kl_slice_eq_str(old->password_hash, u->old_hash)))) {
@@ -220,7 +223,7 @@ static void ask_erasure(struct user_stmt *u, struct kl__shard *s) {
 static enum kl_rc drop_user(struct user_stmt *u, struct kl_user *old, struct kl__shard *s, struct kl_err *err) {
     KL_TRY(check_role(u, old, err));
     if (is_root(old->id)) {
-        return kl_fail(err, KL_E_EXEC, "User 'root' cannot be dropped");
+        return kl_fail(err, KL_E_EXEC, "user \"root\" cannot be dropped");
     }
     old->deleted_us = u->now_us;
     old->updated_us = u->now_us;
@@ -238,7 +241,7 @@ static enum kl_rc drop_user(struct user_stmt *u, struct kl_user *old, struct kl_
 static enum kl_rc restore_user(struct user_stmt *u, struct kl_user *old, struct kl__shard *s, struct kl_err *err) {
     KL_TRY(check_role(u, old, err));
     if (old->deleted_us == 0) {
-        return kl_fail(err, KL_E_EXEC, "User '%.*s' is not dropped", KL_FMT(old->id));
+        return kl_fail(err, KL_E_EXEC, "user \"%.*s\" is not dropped", KL_FMT(old->id));
     }
     old->deleted_us = 0;
     old->updated_us = u->now_us;
@@ -272,7 +275,7 @@ static enum kl_rc change_user(struct user_stmt *u, struct kl__writer *w, struct 
     }
     enum kl_rc rc = kl_user_get_in_batch(s->batch, p->id, &w->scratch, &old, &u->cmd.err);
     if (rc == KL_OK && takes_dropped(plan) && kl__is_erased(u->run->e, p->id)) {
-        return kl_fail(&u->cmd.err, KL_E_EXEC, "User '%.*s' is being erased", KL_FMT(p->id));
+        return kl_fail(&u->cmd.err, KL_E_EXEC, "user \"%.*s\" is being erased", KL_FMT(p->id));
     }
     if (rc == KL_E_NOT_FOUND || (rc == KL_OK && old.deleted_us != 0 && !takes_dropped(plan))) {
         if (plan->kind == KL_PLAN_DROP_USER && p->if_exists) {
@@ -364,7 +367,8 @@ static void user_done(struct kl_task *t) {
         if (u->is_short) {
             size_t len = strlen(u->message);
             snprintf(u->message + len, sizeof(u->message) - len,
-                ". Notice: the password has fewer than %u characters, set a longer one before others reach this server",
+                ". Notice: the password has fewer than %u characters; set a longer one before exposing this server to "
+                "the network",
                 r->e->o.passwords.min_len);
         }
         r->x->sink->message(r->x->sink, 0, kl_slice_str(u->message));
@@ -410,8 +414,9 @@ static enum kl_rc hash_password(struct user_stmt *u, struct kl_err *err) {
         struct kl__attempt a = {.account = p->id, .password = p->old_password};
         rc = kl__password_verify(e, &a, now.password_hash, &wait_s, err);
         if (rc != KL_OK) {
-            return rc == KL_E_INVALID_CREDENTIALS ? kl_fail(err, KL_E_PERMISSION_DENIED, "The old password is wrong")
-                                                  : rc;
+            return rc == KL_E_INVALID_CREDENTIALS
+                       ? kl_fail(err, KL_E_PERMISSION_DENIED, "the old password is incorrect")
+                       : rc;
         }
         snprintf(u->old_hash, sizeof(u->old_hash), "%.*s", KL_FMT(now.password_hash));
     }
@@ -428,7 +433,7 @@ static void on_turn(struct kl__hash_job *j) {
     struct user_stmt *u = KL_CONTAINER_OF(j, struct user_stmt, job);
     struct kl__run *r = u->run;
     enum kl_rc rc =
-        j->rc == KL_OK ? hash_password(u, r->err) : kl_fail(r->err, j->rc, "the server is overloaded, try again");
+        j->rc == KL_OK ? hash_password(u, r->err) : kl_fail(r->err, j->rc, "the server is overloaded; try again");
     if (rc == KL_OK) {
         kl_err_clear(r->err);
         rc = to_writer(u);
@@ -453,7 +458,7 @@ static enum kl_rc begin_user(struct kl__run *r, struct kl__stmt *s) {
     KL_TRY(kl_user_id_check(p->id, r->err));
     KL_TRY(check_service(u, r->err));
     if (p->email.len > KL_EMAIL_MAX) {
-        return kl_fail(r->err, KL_E_INVALID_INPUT, "An e-mail address has at most %d bytes", KL_EMAIL_MAX);
+        return kl_fail(r->err, KL_E_INVALID_INPUT, "e-mail address is too long (at most %d bytes)", KL_EMAIL_MAX);
     }
     if (!p->set_password) {
         return to_writer(u);

@@ -26,7 +26,7 @@ enum kl_rc kl__ddl_columns(
     struct kl_column_def *defs = KL_ARENA_ARRAY(arena, struct kl_column_def, n + 1);
     size_t kept = 0;
     if (defs == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "the request is larger than its memory");
+        return kl_fail(err, KL_E_NOMEM, "request exceeds its memory limit");
     }
     for (size_t i = 0; i < n; i++) {
         if (stored && is_system(cols[i].name)) {
@@ -40,7 +40,7 @@ enum kl_rc kl__ddl_columns(
     }
     if (p->n_columns > kept) {
         return kl_fail(
-            err, KL_E_INVALID_SQL, "%zu column names are given, the query has %zu columns", p->n_columns, kept);
+            err, KL_E_INVALID_SQL, "%zu column names are specified, but the query has %zu columns", p->n_columns, kept);
     }
     d->def.cols = defs;
     d->def.n_cols = kept;
@@ -84,7 +84,7 @@ enum kl_rc kl__ddl_query_columns(struct kl__ddl *d, struct kl_err *err) {
         kl_err_clear(err);
         return KL_OK;
     }
-    return rc != KL_OK ? rc : kl_fail(err, KL_E_INTERNAL, "the query did not say which columns it has");
+    return rc != KL_OK ? rc : kl_fail(err, KL_E_INTERNAL, "the query did not report its columns");
 }
 
 /* ---- CREATE VIEW ---- */
@@ -96,7 +96,7 @@ static enum kl_rc try_view(
     struct kl_bound b;
     char *sql = kl_arena_printf(r->x->arena, "SELECT * FROM \"%.*s\".\"%.*s\"", KL_FMT(ns), KL_FMT(name));
     if (sql == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "the request is larger than its memory");
+        return kl_fail(err, KL_E_NOMEM, "request exceeds its memory limit");
     }
     struct kl_sql_budget budget = kl__run_pool_budget(r);
     struct kl_sql_ctx ctx = {.cat = cat, .session = &d->stmt->session, .executor = r->e->o.executor, .budget = &budget};
@@ -140,7 +140,9 @@ void kl__ddl_view_start(struct kl__ddl *d) {
 /* Replaces the query text of view `v` in the draft catalog, keeping its columns. */
 static enum kl_rc replace_text(struct kl__ddl *d, const struct kl_table *v, struct kl_slice sql, struct kl_err *err) {
     struct kl_column_def *cols = KL_ARENA_ARRAY(d->run->x->arena, struct kl_column_def, v->n_cols + 1);
-    KL_TRY(cols != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "the request is larger than its memory"));
+    if (cols == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "request exceeds its memory limit");
+    }
     for (size_t i = 0; i < v->n_cols; i++) {
         cols[i] =
             (struct kl_column_def){.name = kl_slice_str(v->cols[i].name), .type = v->cols[i].type, .nullable = true};
@@ -180,8 +182,9 @@ enum kl_rc kl__ddl_rename_in_views(
         struct kl_err ignored;
         if (may_name(v, t) && try_view(d, kl_catalog_draft(d->catalog), ns, own, &ignored) != KL_OK &&
             try_view(d, before, ns, own, &ignored) == KL_OK) {
-            kl_fail(err, KL_E_EXEC, "View %s cannot follow the new name of %s", v->qualified.ptr, t->qualified.ptr);
-            kl_err_hint(err, "Give the table an alias in the view, and name its columns by that.");
+            kl_fail(err, KL_E_EXEC, "view \"%s\" cannot be updated to use the new name of \"%s\"", v->qualified.ptr,
+                t->qualified.ptr);
+            kl_err_hint(err, "Give the table an alias in the view, and use the alias to qualify its columns.");
             return KL_E_EXEC;
         }
     }
@@ -197,7 +200,9 @@ enum kl_rc kl__ddl_drop_dependents(struct kl__ddl *d, const struct kl_table *t, 
     const struct kl_table **gone =
         KL_ARENA_ARRAY(d->run->x->arena, const struct kl_table *, kl_cat_n_tables(before) + 1);
     size_t n = 0;
-    KL_TRY(gone != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "the request is larger than its memory"));
+    if (gone == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "request exceeds its memory limit");
+    }
     gone[n++] = t;
     for (size_t k = 0; k < n; k++) {
         for (size_t i = 0; i < kl_cat_n_tables(before); i++) {
@@ -212,7 +217,8 @@ enum kl_rc kl__ddl_drop_dependents(struct kl__ddl *d, const struct kl_table *t, 
             }
             if (!kl_role_is_admin(d->stmt->session.role)) {
                 return kl_fail(err, KL_E_PERMISSION_DENIED,
-                    "View %s depends on it: only DBA or System roles can drop views", v->qualified.ptr);
+                    "view \"%s\" depends on this object, and only DBA or System roles can drop views",
+                    v->qualified.ptr);
             }
             KL_TRY(kl_cat_drop_table(d->catalog, ns, name, err));
             gone[n++] = v;
@@ -232,8 +238,8 @@ enum kl_rc kl__ddl_drop_view(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_STALE_PLAN;
     }
     if (t->type != KL_TABLE_VIEW) {
-        kl_fail(err, KL_E_INVALID_SQL, "'%s' is not a view", t->qualified.ptr);
-        kl_err_hint(err, "DROP TABLE removes it");
+        kl_fail(err, KL_E_INVALID_SQL, "\"%s\" is not a view", t->qualified.ptr);
+        kl_err_hint(err, "Use DROP TABLE to remove a table.");
         return KL_E_INVALID_SQL;
     }
     KL_TRY(kl_cat_drop_table(d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), err));

@@ -100,7 +100,8 @@ static void end_build(struct build *b) {
 }
 
 static enum kl_rc fail_stopping(struct kl_err *err) {
-    return kl_fail(err, KL_E_SHUTTING_DOWN, "the server is shutting down; the index is finished at the next start");
+    return kl_fail(
+        err, KL_E_SHUTTING_DOWN, "the server is shutting down; the index build will resume at the next startup");
 }
 
 /* ---- on a shard's writer ---- */
@@ -108,7 +109,7 @@ static enum kl_rc fail_stopping(struct kl_err *err) {
 enum kl_rc kl__index_fail_duplicate(const struct kl_table *t, const struct kl_index *ix, struct kl_err *err) {
     kl_fail(err, KL_E_CONSTRAINT, "could not create unique index \"%s\": table %s has rows with the same values%s",
         ix->name, t->qualified.ptr, t->type == KL_TABLE_USER ? " in a user's partition" : "");
-    kl_err_hint(err, "make the values distinct first, or create the index without UNIQUE");
+    kl_err_hint(err, "Remove the duplicate values first, or create the index without UNIQUE.");
     return KL_E_CONSTRAINT;
 }
 
@@ -219,7 +220,8 @@ static enum kl_rc add_row(struct build *b, struct kl_slice bytes, int64_t seq) {
 static enum kl_rc check_stop(struct build *b) {
     enum kl_rc rc = kl_until_check(&b->ddl->run->ctx.until, &b->err);
     if (rc == KL_E_TIMEOUT) {
-        kl_err_hint(&b->err, "a large table takes longer: SET statement_timeout in the same request, 0 is no limit");
+        kl_err_hint(&b->err, "Indexing a large table takes longer. Use SET statement_timeout in the same request; 0 "
+                             "disables the timeout.");
     }
     return rc;
 }
@@ -315,7 +317,7 @@ static void run_end(struct kl_shard_call *call) {
     if (b->ddl != NULL && rc != KL_OK && b->rc == KL_E_NOT_LEADER) {
         /* returning KL_E_NOT_LEADER would cause the request to be retried */
         b->rc = kl_fail(&b->err, KL_E_COMMIT_UNKNOWN,
-            "The cluster's leader changed while the index was being built: the next one goes on with it");
+            "the cluster leader changed while the index was being built; the new leader will continue the build");
     }
     kl__wait_done(&b->writer);
 }

@@ -62,7 +62,8 @@ void kl__prepare_accounts(struct kl_engine *e) {
     kl__wait_for(&x.wait);
     kl__wait_deinit(&x.wait);
     if (x.rc != KL_OK) { /* only warn, so that the server can still start on a full disk */
-        kl_log_warn("auth", "the topic auth.mails or the index of e-mail addresses is missing until the next start: %s",
+        kl_log_warn("auth",
+            "could not create topic auth.mails or the index of e-mail addresses; will retry at the next startup: %s",
             err.msg);
     }
 }

@@ -16,9 +16,10 @@ enum kl_rc kl__ddl_temporary_room(struct kl__ddl *d, struct kl_slice name, struc
     if (ns == NULL) {
         return kl_cat_create_namespace(d->catalog, name, kl_clock_wall_us(), err);
     }
-    return ns->n_tables < TABLES_MAX
-               ? KL_OK
-               : kl_fail(err, KL_E_TOO_LARGE, "a connection has at most %d temporary tables: drop some", TABLES_MAX);
+    if (ns->n_tables >= TABLES_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "a connection can have at most %d temporary tables", TABLES_MAX);
+    }
+    return KL_OK;
 }
 
 /* ---- finding the open connections ---- */

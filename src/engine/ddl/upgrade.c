@@ -15,7 +15,7 @@ void kl__format_adopt(struct kl_engine *e, unsigned format) {
         return;
     }
     if (kl_store_write_out(e->o.store, KL_CF_META, &err) != KL_OK) {
-        kl_log_warn(TARGET, "the record of format %u is not on the disk yet: %s", format, err.msg);
+        kl_log_warn(TARGET, "could not flush the record of format %u to disk: %s", format, err.msg);
     }
     kl_format_use(format);
     kl_log_info(TARGET, "the cluster uses format %u from now on", format);
@@ -49,9 +49,9 @@ static void name_obstacles(const struct kl_cluster_state *s, struct kl_buf *out)
         const struct kl_cluster_member *m = &s->members[i];
         const char *comma = out->len > 0 ? "; " : "";
         if (strcmp(kl_cluster_status(s, m), "offline") == 0) {
-            kl_buf_printf(out, "%snode %u does not answer", comma, m->node);
+            kl_buf_printf(out, "%snode %u is not responding", comma, m->node);
         } else if (m->newest_format < newest) {
-            kl_buf_printf(out, "%snode %u runs an older program, which knows format %u and not %u", comma, m->node,
+            kl_buf_printf(out, "%snode %u runs an older version, which supports format %u but not %u", comma, m->node,
                 m->newest_format, newest);
         }
     }
@@ -67,8 +67,10 @@ static enum kl_rc raise_format(struct kl_engine *e, struct kl_err *err) {
     kl_cluster_state(e->cluster, &s);
     name_obstacles(&s, &why);
     if (why.len > 0) {
-        rc = kl_fail(err, KL_E_EXEC, "The cluster stays at format %u: %.*s", kl_format(), KL_FMT(kl_buf_view(&why)));
-        kl_err_hint(err, "Start every server with the new program first; CLUSTER REMOVE takes out one that is gone.");
+        rc = kl_fail(
+            err, KL_E_EXEC, "cannot upgrade the cluster from format %u: %.*s", kl_format(), KL_FMT(kl_buf_view(&why)));
+        kl_err_hint(err, "Restart every node with the new version first. Use CLUSTER REMOVE to remove a node that is "
+                         "permanently offline.");
     }
     kl_buf_deinit(&why);
     return rc == KL_OK && kl_format() < kl_format_newest() ? commit_format(e, kl_format_newest(), err) : rc;
@@ -96,10 +98,10 @@ enum kl_rc kl__format_upgrade(struct kl__ddl *d, struct kl_err *err) {
     kl__wait_deinit(&u.wait);
     KL_TRY(u.rc);
     if (kl_format() > before) {
-        kl__ddl_say(d, "The cluster was upgraded from format %u to %u: older programs are refused from now on", before,
+        kl__ddl_say(d, "The cluster was upgraded from format %u to %u: older server versions are now rejected", before,
             kl_format());
     } else {
-        kl__ddl_say(d, "The cluster has format %u, the newest that its servers know", before);
+        kl__ddl_say(d, "The cluster already uses format %u, the newest that its nodes support", before);
     }
     return KL_OK;
 }

@@ -118,8 +118,8 @@ enum kl_rc kl__fail_budget(
         kl_buf_printf(&needs, ", and this call needs %llu%s", (unsigned long long)wanted, writes ? " or more" : "");
     }
     return kl_fail(err, KL_E_BUDGET,
-        "The token '%s' may %s %llu rows an hour: %llu are left%.*s. Nothing was %s. The budget is free again in %lld "
-        "min, at %.*s. Its owner can raise it: ALTER TOKEN '%s' SET (%s = %llu)",
+        "token \"%s\" may %s %llu rows per hour, and %llu are left%.*s. Nothing was %s. The budget resets in %lld min, "
+        "at %.*s. The token's owner can raise it: ALTER TOKEN '%s' SET (%s = %llu)",
         agent->name, writes ? "write" : "read", max, max - KL_MIN(used, max), KL_FMT(kl_buf_view(&needs)),
         writes ? "written" : "read", (long long)minutes, KL_FMT(kl_buf_view(&when)), agent->id,
         writes ? "MAX_WRITES" : "MAX_READS", KL_MAX(2 * max, used + wanted));

@@ -93,7 +93,7 @@ enum kl_rc kl__dml_find_key(struct kl__dml *d, const struct kl_key *key, int64_t
     uint8_t tag = kl_read_u8(&r);
     *ret_seq = (int64_t)kl_read_be64(&r);
     if (tag != 1 || r.failed) {
-        return kl_fail(d->err, KL_E_CORRUPT, "primary key entry of table %s is damaged", d->t->qualified.ptr);
+        return kl_fail(d->err, KL_E_CORRUPT, "primary key entry of table \"%s\" is corrupt", d->t->qualified.ptr);
     }
     return KL_OK;
 }
@@ -182,8 +182,8 @@ enum kl_rc kl__dml_remove_version(struct kl__dml *d, int64_t seq) {
 enum kl_rc kl__dml_open_row(
     struct kl__dml *d, struct kl_slice bytes, int64_t seq, struct kl_row_view *view, struct kl_val *row) {
     if (kl_table_open_row(d->t, bytes, seq, view) != KL_OK) {
-        return kl_fail(d->err, KL_E_CORRUPT, "row %lld of table %s cannot be read: its bytes are damaged",
-            (long long)seq, d->t->qualified.ptr);
+        return kl_fail(
+            d->err, KL_E_CORRUPT, "row %lld of table \"%s\" is corrupt", (long long)seq, d->t->qualified.ptr);
     }
     for (size_t i = 0; i < d->t->n_cols; i++) {
         KL_TRY(kl_table_get(d->t, view, (unsigned)i, &d->w->scratch, &row[i]));
@@ -253,8 +253,9 @@ enum kl_rc kl__dml_put_row(
     struct kl__dml *d, const struct kl_key *key, struct kl_val *vals, int64_t origin, int64_t prev) {
     struct kl_key k;
     if (kl_batch_bytes(d->shard->batch) > MAX_BATCH_BYTES) {
-        return kl_fail(d->err, KL_E_TOO_LARGE, "the statement writes more than %zu MiB; write fewer rows at a time",
-            MAX_BATCH_BYTES >> 20);
+        kl_fail(d->err, KL_E_TOO_LARGE, "the statement writes more than %zu MiB", MAX_BATCH_BYTES >> 20);
+        kl_err_hint(d->err, "Write fewer rows at a time.");
+        return KL_E_TOO_LARGE;
     }
     int64_t seq = kl__writer_seq(d->w, d->shard);
     struct kl_row_head head = {

@@ -97,12 +97,13 @@ static enum kl_rc update_instead(struct inserting *in, int64_t old_seq) {
     size_t n = d->t->n_cols;
     if (old_seq >= d->first_seq) {
         kl_fail(d->err, KL_E_CONSTRAINT, "ON CONFLICT DO UPDATE command cannot affect row a second time");
-        kl_err_hint(d->err, "no two rows of one INSERT may have the same key");
+        kl_err_hint(d->err, "No two rows of one INSERT may have the same key.");
         return KL_E_CONSTRAINT;
     }
     enum kl_rc rc = kl__dml_get_row(d, old_seq, &bytes);
     if (rc == KL_E_NOT_FOUND) {
-        return kl_fail(d->err, KL_E_CORRUPT, "a unique key of table %s points nowhere", d->t->qualified.ptr);
+        return kl_fail(
+            d->err, KL_E_CORRUPT, "a unique key of table \"%s\" points to a missing row", d->t->qualified.ptr);
     }
     KL_TRY(rc);
     bytes = kl_arena_dup(&d->w->scratch, bytes);
@@ -141,9 +142,9 @@ static enum kl_rc check_replaced(struct inserting *in, struct kl_slice key) {
     ev.row = in->wide;
     enum kl_rc rc = kl_guard_check(d->cmd->bound->plan->write->insert_guard, false, &ev, d->err);
     if (rc == KL_E_PERMISSION_DENIED) {
-        kl_fail(
-            d->err, rc, "the row that has this key violates row-level security policy for table \"%s\"", d->t->name);
-        kl_err_hint(d->err, "A row of a stream is replaced only by somebody who could have inserted it.");
+        kl_fail(d->err, rc, "the existing row with this key violates row-level security policy for table \"%s\"",
+            d->t->name);
+        kl_err_hint(d->err, "A row of a stream can be replaced only by a user who could have inserted it.");
     }
     return rc;
 }
@@ -163,7 +164,7 @@ static enum kl_rc insert_stream_row(struct inserting *in) {
     KL_TRY(kl_row_encode(d->t->layout, &head, in->vals, &d->w->row, d->err));
     struct kl_slice bytes = kl_arena_dup(&d->w->drain, kl_buf_view(&d->w->row));
     if (bytes.ptr == NULL || (d->t->n_pk > 0 && key.ptr == NULL)) {
-        return kl_fail(d->err, KL_E_TOO_LARGE, "the statement inserts more than one batch can hold");
+        return kl_fail(d->err, KL_E_TOO_LARGE, "the statement inserts more data than one batch can hold");
     }
     struct kl_slice writer = kl_table_is_shared(d->t) ? d->cmd->ctx->session->user : KL_SLICE_NONE;
     in->stream[in->n_stream++] = (struct kl__stream_row){seq, in->deadline_ns, bytes, key, writer};
@@ -315,7 +316,7 @@ enum kl_rc kl__dml_insert(struct kl__dml *d) {
         .deadline_ns = kl_clock_mono_ns() + (int64_t)d->t->options.ttl_seconds * 1000000000,
     };
     if (in.vals == NULL || in.wide == NULL || (stream && in.stream == NULL)) {
-        return kl_fail(d->err, KL_E_TOO_LARGE, "the statement inserts more than one batch can hold");
+        return kl_fail(d->err, KL_E_TOO_LARGE, "the statement inserts more data than one batch can hold");
     }
     struct kl__stream_rows rows = {d->t, d->scope, in.stream, n, d->guarding != NULL, &d->cmd->ctx->steps};
     if (stream) {

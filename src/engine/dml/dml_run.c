@@ -92,7 +92,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     bool gone = (t->type != KL_TABLE_SHARED || t->options.owner_column != 0) &&
                 kl__is_erased_since(w->engine, x->ctx->session->user, x->ctx->begun_ns);
     if (gone) {
-        return kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' was dropped", KL_FMT(x->ctx->session->user));
+        return kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(x->ctx->session->user));
     }
     bool adds = plan->kind != KL_PLAN_DELETE && t->type != KL_TABLE_STREAM;
     if (adds) {

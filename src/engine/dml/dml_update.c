@@ -29,8 +29,9 @@ struct matches {
 };
 
 static enum kl_rc no_room(struct kl__dml *d) {
-    return kl_fail(
-        d->err, KL_E_TOO_LARGE, "the statement changes more rows than fit into memory; change fewer at a time");
+    kl_fail(d->err, KL_E_TOO_LARGE, "the statement changes more rows than fit in memory");
+    kl_err_hint(d->err, "Change fewer rows at a time.");
+    return KL_E_TOO_LARGE;
 }
 
 /* Appends a row to the matches, copying its bytes to the scratch arena. */
@@ -147,7 +148,8 @@ static enum kl_rc collect_point(struct kl__dml *d, struct kl_val *row, struct ma
         return consider_unseen(d, seq, row, m);
     }
     if (rc == KL_E_NOT_FOUND) {
-        return kl_fail(d->err, KL_E_CORRUPT, "primary key entry of table %s points nowhere", d->t->qualified.ptr);
+        return kl_fail(
+            d->err, KL_E_CORRUPT, "primary key entry of table \"%s\" points to a missing row", d->t->qualified.ptr);
     }
     KL_TRY(rc);
     return consider_row(d, bytes, seq, NULL, m);
@@ -177,7 +179,8 @@ static enum kl_rc collect_stored(struct kl__dml *d, struct kl_val *row, struct m
         struct kl_slice bytes;
         rc = kl__dml_get_row(d, x->seq, &bytes);
         if (rc == KL_E_NOT_FOUND) {
-            return kl_fail(d->err, KL_E_CORRUPT, "an entry of table %s points nowhere", d->t->qualified.ptr);
+            return kl_fail(
+                d->err, KL_E_CORRUPT, "an entry of table \"%s\" points to a missing row", d->t->qualified.ptr);
         }
         x->bytes = rc == KL_OK ? kl_arena_dup(&d->w->scratch, bytes) : bytes;
         if (rc == KL_OK && x->bytes.ptr == NULL) {

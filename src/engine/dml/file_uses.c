@@ -24,16 +24,18 @@ static enum kl_rc find_file(struct kl__dml *d, int64_t id, struct kl_file *ret) 
     }
     KL_TRY(rc);
     struct kl_slice record = kl_arena_dup(&d->w->scratch, kl_buf_view(&d->w->idx));
-    return record.ptr != NULL ? kl_file_decode(record, id, ret, d->err)
-                              : kl_fail(d->err, KL_E_TOO_LARGE, "the statement names more files than fit into memory");
+    if (record.ptr == NULL) {
+        return kl_fail(d->err, KL_E_TOO_LARGE, "the statement references more files than fit in memory");
+    }
+    return kl_file_decode(record, id, ret, d->err);
 }
 
 /* ---- validating references ---- */
 
 static enum kl_rc refuse(struct kl__dml *d, const struct kl_column *c, bool is_reference) {
     kl_fail(d->err, KL_E_CONSTRAINT,
-        is_reference ? "column \"%s\": there is no such file of table %s"
-                     : "column \"%s\" of table %s takes files only",
+        is_reference ? "column \"%s\": there is no such file in table \"%s\""
+                     : "column \"%s\" of table \"%s\" accepts only files",
         c->name, d->t->qualified.ptr);
     kl_err_hint(d->err, KL_FILE_HINT);
     return KL_E_CONSTRAINT;

@@ -147,10 +147,11 @@ enum kl_rc kl__check_parents_stayed(const struct kl_reference *r, const struct k
         return KL_OK;
     }
     kl_fail(err, KL_E_CONFLICT,
-        "could not serialize access: others have %s rows of table %s while foreign key \"%s\" was being checked; try "
-        "again",
+        "could not serialize access: concurrent transactions %s rows of table \"%s\" while foreign key \"%s\" was "
+        "being checked, try again",
         w->any_deleted ? "deleted" : "updated", r->parent->qualified.ptr, r->key->name);
-    kl_err_hint(err, "For a busy table: ADD CONSTRAINT .. NOT VALID, and after its commit VALIDATE CONSTRAINT.");
+    kl_err_hint(
+        err, "For a busy table, use ADD CONSTRAINT ... NOT VALID, commit it, and then run VALIDATE CONSTRAINT.");
     return KL_E_CONFLICT;
 }
 
@@ -205,7 +206,8 @@ static enum kl_rc visit_entries(struct kl__dml *d, const struct kl__children *c,
             break;
         }
         if (place.len > 0 && place.len < sizeof(int64_t)) {
-            return kl_fail(d->err, KL_E_CORRUPT, "an index entry of table %s is damaged", c->reference->child->name);
+            return kl_fail(
+                d->err, KL_E_CORRUPT, "an index entry of table \"%s\" is corrupt", c->reference->child->name);
         }
         KL_TRY(kl__dml_check_stop(d, ++*c->rows));
         /* the value, or the key if the value is empty, ends with the _seq */

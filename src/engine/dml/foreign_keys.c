@@ -40,8 +40,9 @@ struct kl__keys {
 };
 
 static enum kl_rc no_room(struct kl__dml *d) {
-    return kl_fail(d->err, KL_E_TOO_LARGE,
-        "the statement reaches more rows through foreign keys than fit into memory; change fewer at a time");
+    kl_fail(d->err, KL_E_TOO_LARGE, "the statement reaches more rows through foreign keys than fit in memory");
+    kl_err_hint(d->err, "Change fewer rows at a time.");
+    return KL_E_TOO_LARGE;
 }
 
 static void append(struct values *list, struct kl__key_value *v) {
@@ -339,8 +340,9 @@ static enum kl_rc set_columns(
         }
         KL_TRY(kl_sql_assign(c, &d->ev, v, &vals[a->r->cols[i]], &changed, d->err));
         if (changed && c->pk_pos != 0) {
-            return kl_fail(d->err, KL_E_EXEC, "foreign key \"%s\" cannot modify primary key column '%s' of table %s",
-                a->r->key->name, c->name, d->t->qualified.ptr);
+            return kl_fail(d->err, KL_E_EXEC,
+                "foreign key \"%s\" cannot modify primary key column \"%s\" of table \"%s\"", a->r->key->name, c->name,
+                d->t->qualified.ptr);
         }
     }
     return KL_OK;
@@ -355,8 +357,10 @@ static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
     struct kl_row_view view;
     struct kl_slice bytes;
     enum kl_rc rc = kl__dml_get_row(d, x->seq, &bytes);
-    KL_TRY(
-        rc != KL_E_NOT_FOUND ? rc : kl_fail(d->err, KL_E_CORRUPT, "an entry of table %s points nowhere", d->t->name));
+    if (rc == KL_E_NOT_FOUND) {
+        return kl_fail(d->err, KL_E_CORRUPT, "an entry of table \"%s\" points to a missing row", d->t->name);
+    }
+    KL_TRY(rc);
     bytes = kl_arena_dup(&d->w->scratch, bytes);
     if (row == NULL || bytes.ptr == NULL) {
         return no_room(d);
@@ -449,7 +453,7 @@ static enum kl_rc empty_children(struct kl__dml *d) {
             }
             if (kl_auth_is_guarded(s, l->r.child) ||
                 kl_auth_may_write(kl_auth_role_at(s, l->r.child), l->r.child, NULL) != KL_OK) {
-                return kl_fail(d->err, KL_E_PERMISSION_DENIED, "permission denied to truncate table %s",
+                return kl_fail(d->err, KL_E_PERMISSION_DENIED, "permission denied to truncate table \"%s\"",
                     l->r.child->qualified.ptr);
             }
             more = l->emptied = true;
@@ -636,7 +640,7 @@ enum kl_rc kl__keys_set_mode(
             m->key.name = kl_arena_dup(&w->drain, kl_slice_str(c->keys[i].name)).ptr;
         }
         if (m == NULL || (c->n > 0 && (m->key.ns == NULL || m->key.name == NULL))) {
-            return kl_fail(err, KL_E_TOO_LARGE, "the transaction is larger than its memory");
+            return kl_fail(err, KL_E_TOO_LARGE, "the transaction exceeds its memory limit");
         }
         m->deferred = c->deferred;
         m->next = c->n > 0 ? w->deferred.modes : NULL;

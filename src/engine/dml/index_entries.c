@@ -40,7 +40,7 @@ enum kl_rc kl__index_owner(
     struct kl_reader r;
     kl_reader_init(&r, kl_buf_view(tmp));
     *ret_seq = (int64_t)kl_read_be64(&r);
-    return r.failed ? kl_fail(err, KL_E_CORRUPT, "an index entry is damaged") : KL_OK;
+    return r.failed ? kl_fail(err, KL_E_CORRUPT, "an index entry is corrupt") : KL_OK;
 }
 
 enum kl_rc kl__dml_fail_unique(

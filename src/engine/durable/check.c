@@ -34,12 +34,12 @@ static enum kl_rc check_stream(void *ctx, const char *path, const struct kl_dura
     c->forks_recorded += s->forks;
     enum kl_rc rc = s->depth > 0 ? kl__durable_get(&c->in, s->source, &source, err) : KL_OK;
     if (rc == KL_E_NOT_FOUND || (rc == KL_OK && s->depth > 0 && source.tail.appends < s->base.appends)) {
-        say_problem(c, path, "its source is missing, or too short");
+        say_problem(c, path, "its source is missing or too short");
         return KL_OK;
     }
     rc = rc == KL_OK ? kl__durable_each_append(&c->in, s, s->base, skip_append, NULL, err) : rc;
     if (rc == KL_E_CORRUPT || rc == KL_E_DECLINED) {
-        say_problem(c, path, "an append is damaged or missing");
+        say_problem(c, path, "an append is corrupt or missing");
         return KL_OK;
     }
     return rc;
@@ -53,15 +53,15 @@ static enum kl_rc check_user(void *ctx, const struct kl_scope *scope, struct kl_
     enum kl_rc rc = kl__durable_each(&c->in, check_stream, c, err);
     rc = rc == KL_OK ? kl__durable_get_usage(&c->in, &usage, err) : rc;
     if (rc == KL_E_CORRUPT) {
-        say_problem(c, "the list", err->msg);
+        say_problem(c, "stream list", err->msg);
         return KL_OK;
     }
     KL_TRY(rc);
     if (usage.streams != c->sum.streams || usage.bytes != c->sum.bytes || usage.streams == 0) {
-        say_problem(c, "the usage", "it is not that of the records");
+        say_problem(c, "usage", "does not match the stream records");
     }
     if (c->forks_found != c->forks_recorded) {
-        say_problem(c, "the forks", "their sources have another number of them");
+        say_problem(c, "forks", "the number of forks does not match the counts in their sources");
     }
     return KL_OK;
 }

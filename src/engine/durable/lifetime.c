@@ -37,10 +37,11 @@ enum kl_rc kl__durable_find(const struct kl__durable_scope *in, const char *path
     }
     if (rc == KL_OK && ret->forks > 0) {
         *ret_refusal = KL_DURABLE_GONE;
-        return kl_fail(err, KL_E_DECLINED, "The stream '%s' has ended. Its path is taken while it has forks", path);
+        return kl_fail(err, KL_E_DECLINED,
+            "stream \"%s\" was deleted or has expired, and its path is reserved while it has forks", path);
     }
     *ret_refusal = KL_DURABLE_MISSING;
-    return kl_fail(err, KL_E_DECLINED, "You have no stream '%s'", path);
+    return kl_fail(err, KL_E_DECLINED, "stream \"%s\" does not exist", path);
 }
 
 enum kl_rc kl__durable_remove(

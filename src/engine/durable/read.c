@@ -68,7 +68,7 @@ static enum kl_rc read_page(const struct kl__durable_scope *in, struct kl_durabl
     KL_TRY(kl__durable_find(in, x->path, &x->stream, &x->refusal, err));
     if (x->id != 0 && x->id != s->id) {
         x->refusal = KL_DURABLE_MISSING;
-        return kl_fail(err, KL_E_DECLINED, "The stream '%s' was deleted", x->path);
+        return kl_fail(err, KL_E_DECLINED, "stream \"%s\" was deleted", x->path);
     }
     x->next = x->from = x->from_tail ? s->tail : x->from;
     if (!may_wait && (x->from.bytes + LOOP_BYTES < s->tail.bytes || x->from.appends + LOOP_APPENDS < s->tail.appends)) {

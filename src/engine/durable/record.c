@@ -155,7 +155,7 @@ bool kl__durable_decode(struct kl_slice record, struct kl_durable_stream *ret) {
 /* ---- single records ---- */
 
 static enum kl_rc fail_damaged(struct kl_err *err) {
-    return kl_fail(err, KL_E_CORRUPT, "a record of a durable stream is damaged or missing");
+    return kl_fail(err, KL_E_CORRUPT, "a record of a durable stream is corrupt or missing");
 }
 
 static enum kl_rc get_record(
@@ -386,7 +386,7 @@ static enum kl_rc find_owner(const struct kl__durable_scope *in, const struct kl
 }
 
 static enum kl_rc fail_offset(struct kl_err *err) {
-    return kl_fail(err, KL_E_DECLINED, "The offset is none of this stream: use one that it has answered, or -1");
+    return kl_fail(err, KL_E_DECLINED, "invalid offset for this stream; use an offset that the server returned, or -1");
 }
 
 enum kl_rc kl__durable_each_append(const struct kl__durable_scope *in, const struct kl_durable_stream *s,

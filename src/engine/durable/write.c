@@ -54,12 +54,13 @@ static enum kl_rc add_append(struct writing *w, struct kl_slice bytes) {
     bool into = kl_durable_is_into(w->x->path);
     uint64_t of_row = w->in.engine->o.max_param_bytes, most = w->limits->max_stream_bytes;
     if (w->s->tail.bytes + bytes.len > (into ? KL_MIN(most, of_row) : most)) {
-        return into && of_row < most
-                   ? REFUSE(w, TOO_LARGE,
-                         "A stream that becomes a row may have %llu bytes (execution.max_parameter_size_bytes)",
-                         (unsigned long long)of_row)
-                   : REFUSE(w, TOO_LARGE, "A stream may have %llu bytes (durable_streams.max_stream_bytes)",
-                         (unsigned long long)most);
+        if (into && of_row < most) {
+            return REFUSE(w, TOO_LARGE,
+                "a stream that becomes a row is limited to %llu bytes (execution.max_parameter_size_bytes)",
+                (unsigned long long)of_row);
+        }
+        return REFUSE(w, TOO_LARGE, "a stream is limited to %llu bytes (durable_streams.max_stream_bytes)",
+            (unsigned long long)most);
     }
     if (w->x->column != NULL) {
         w->x->refusal = KL_DURABLE_INVALID;
@@ -75,10 +76,10 @@ static enum kl_rc add_body(struct writing *w) {
         return x->body.len > 0 ? add_append(w, x->body) : KL_OK;
     }
     if (x->messages.ptr == NULL) {
-        return REFUSE(w, INVALID, "The body is not valid JSON, which a stream of application/json needs");
+        return REFUSE(w, INVALID, "the body is not valid JSON, which an application/json stream requires");
     }
     if (x->messages.len == 0 && x->kind == KL_DURABLE_APPEND) {
-        return REFUSE(w, INVALID, "An empty array appends no message. To append one as a message, send [[]]");
+        return REFUSE(w, INVALID, "cannot append an empty array; to append one as a message, send [[]]");
     }
     return x->messages.len > 0 ? add_append(w, x->messages) : KL_OK;
 }
@@ -92,12 +93,14 @@ static enum kl_rc store_stream(struct writing *w, uint64_t paid) {
     usage.streams += paid == 0;
     usage.bytes += s->cost - paid;
     if (paid == 0 && usage.streams > w->limits->max_user_streams) {
-        return REFUSE(w, QUOTA, "A user may have %u streams (durable_streams.max_user_streams): delete some",
+        return REFUSE(w, QUOTA,
+            "a user can have at most %u streams (durable_streams.max_user_streams); delete some streams",
             w->limits->max_user_streams);
     }
     if (usage.bytes > w->limits->max_user_bytes && (paid == 0 || w->x->body.len > 0)) {
         /* closing a stream is allowed even over the limit */
-        return REFUSE(w, QUOTA, "A user's streams may have %llu bytes (durable_streams.max_user_bytes): delete some",
+        return REFUSE(w, QUOTA,
+            "a user's streams are limited to %llu bytes in total (durable_streams.max_user_bytes); delete some streams",
             (unsigned long long)w->limits->max_user_bytes);
     }
     if (paid == 0 || w->x->body.len > 0) {
@@ -110,7 +113,7 @@ static enum kl_rc store_stream(struct writing *w, uint64_t paid) {
     }
     if (w->x->close && kl_durable_is_into(w->x->path)) {
         if (w->in_row == NULL) {
-            return REFUSE(w, NEEDS_ROW, "The stream closes with the commit of its row");
+            return REFUSE(w, NEEDS_ROW, "this stream can only be closed together with the commit of its row");
         }
         if (!s->ttl_given && s->expires_us == 0 && (s->ttl_s < 0 || s->ttl_s > LINGER_S)) {
             s->ttl_s = LINGER_S;
@@ -168,10 +171,10 @@ static enum kl_rc begin_fork(struct writing *w) {
     x->refusal = x->refusal == KL_DURABLE_GONE ? KL_DURABLE_CONFLICT : x->refusal;
     KL_TRY(rc);
     if (x->content_type[0] != '\0' && !is_same_type(x->content_type, source.content_type)) {
-        return REFUSE(w, CONFLICT, "A fork has the Content-Type of its source, %s", source.content_type);
+        return REFUSE(w, CONFLICT, "a fork must have the Content-Type of its source, %s", source.content_type);
     }
     if (source.depth == KL__DURABLE_DEPTH_MAX) {
-        return REFUSE(w, INVALID, "Forks of forks may be %d deep", KL__DURABLE_DEPTH_MAX);
+        return REFUSE(w, INVALID, "forks can be nested at most %d levels deep", KL__DURABLE_DEPTH_MAX);
     }
     if (x->content_type[0] == '\0') {
         memcpy(s->content_type, source.content_type, sizeof(s->content_type));
@@ -189,8 +192,9 @@ static enum kl_rc begin_fork(struct writing *w) {
     KL_TRY(kl__durable_each_append(&w->in, &source, s->base, take_part, &first, w->err));
     if (x->sub_offset > 0 && first.part.len == 0) {
         return REFUSE(w, INVALID,
-            "Stream-Fork-Sub-Offset lies beyond the append that follows Stream-Fork-Offset, or beyond its first %zu "
-            "bytes",
+            "Stream-Fork-Sub-Offset is beyond the end of the append that follows Stream-Fork-Offset, or beyond its "
+            "first "
+            "%zu bytes",
             PART_MAX);
     }
     source.forks++;
@@ -210,16 +214,19 @@ static const char *find_difference(const struct kl_durable_write *x, const struc
     bool is_fork = x->source != NULL;
     if (strcmp(is_fork ? x->source : "", s->source) != 0 || x->sub_offset != s->sub_offset ||
         (x->has_base && !kl_durable_offset_eq(x->base, s->base))) {
-        return "another source";
+        return "a different source";
     }
     if (!(is_fork && x->content_type[0] == '\0') && !is_same_type(type_of_new(x), s->content_type)) {
-        return "another Content-Type";
+        return "a different Content-Type";
     }
     if (!(is_fork && x->ttl_s < 0 && x->expires_us == 0) &&
         (x->ttl_s != (s->ttl_given ? s->ttl_s : -1) || x->expires_us != s->expires_us)) {
-        return "another lifetime";
+        return "a different lifetime";
     }
-    return x->close == s->closed ? NULL : s->closed ? "its end: it is closed" : "no end yet: it is open";
+    if (x->close != s->closed) {
+        return s->closed ? "a different state: it is closed" : "a different state: it is open";
+    }
+    return NULL;
 }
 
 /* Creates the stream, replacing an ended one at the same path if that has no forks. Succeeds without a change if a
@@ -234,10 +241,12 @@ static enum kl_rc create_stream(struct writing *w) {
     if (rc == KL_OK && !kl__durable_is_over(s, w->now_us)) {
         const char *difference = find_difference(x, s);
         x->repeated = true;
-        return difference == NULL ? KL_OK : REFUSE(w, CONFLICT, "The stream '%s' exists, with %s", x->path, difference);
+        return difference == NULL ? KL_OK
+                                  : REFUSE(w, CONFLICT, "stream \"%s\" already exists with %s", x->path, difference);
     }
     if (rc == KL_OK && s->forks > 0) {
-        return REFUSE(w, CONFLICT, "The stream '%s' has ended. Its path is taken while it has forks", x->path);
+        return REFUSE(w, CONFLICT,
+            "stream \"%s\" was deleted or has expired, and its path is reserved while it has forks", x->path);
     }
     if (rc == KL_OK) {
         KL_TRY(kl__durable_remove(&w->in, x->path, s, w->err));
@@ -272,7 +281,8 @@ static enum kl_rc check_producer(struct writing *w, bool *ret_is_new) {
         return rc;
     }
     if (p->epoch < x->known.epoch) {
-        return REFUSE(w, STALE_EPOCH, "The producer has gone on with epoch %llu", (unsigned long long)x->known.epoch);
+        return REFUSE(w, STALE_EPOCH, "stale Producer-Epoch: the producer's current epoch is %llu",
+            (unsigned long long)x->known.epoch);
     }
     x->repeated = p->epoch == x->known.epoch && p->seq < x->known.seq;
     return KL_OK;
@@ -284,13 +294,13 @@ static enum kl_rc advance_producer(struct writing *w, bool is_new) {
     struct kl_durable_write *x = w->x;
     const struct kl_durable_producer *p = &x->producer;
     if (p->epoch > x->known.epoch && p->seq != 0) {
-        return REFUSE(w, INVALID, "A new Producer-Epoch begins with Producer-Seq 0");
+        return REFUSE(w, INVALID, "a new Producer-Epoch must start with Producer-Seq 0");
     }
     if (p->epoch == x->known.epoch && p->seq != x->known.seq) {
-        return REFUSE(w, SEQ_GAP, "The producer's next Producer-Seq is %llu", (unsigned long long)x->known.seq);
+        return REFUSE(w, SEQ_GAP, "the producer's next Producer-Seq must be %llu", (unsigned long long)x->known.seq);
     }
     if (is_new && w->s->producers++ >= PRODUCERS_MAX) {
-        return REFUSE(w, QUOTA, "A stream may have %d producers: use a Producer-Id again", PRODUCERS_MAX);
+        return REFUSE(w, QUOTA, "a stream can have at most %d producers; reuse an existing Producer-Id", PRODUCERS_MAX);
     }
     w->s->cost += is_new ? APPEND_COST + p->id.len : 0;
     x->known = (struct kl_durable_producer){p->id, p->epoch, p->seq + 1};
@@ -311,7 +321,7 @@ static enum kl_rc append_to_stream(struct writing *w) {
     KL_TRY(kl__durable_find(&w->in, x->path, s, &x->refusal, w->err));
     uint64_t paid = s->cost;
     if (w->in_row != NULL && (w->in_row->id != s->id || !kl_durable_offset_eq(w->in_row->tail, s->tail))) {
-        return REFUSE(w, NEEDS_ROW, "The stream has changed since its content was read");
+        return REFUSE(w, NEEDS_ROW, "the stream has changed since its content was read");
     }
     if (has_producer) {
         KL_TRY(check_producer(w, &is_new));
@@ -321,16 +331,16 @@ static enum kl_rc append_to_stream(struct writing *w) {
         return KL_OK;
     }
     if (s->closed) {
-        return REFUSE(w, CLOSED, "The stream '%s' is closed", x->path);
+        return REFUSE(w, CLOSED, "stream \"%s\" is closed", x->path);
     }
     if (x->body.len > 0 && !is_same_type(x->content_type, s->content_type)) {
-        return REFUSE(w, CONFLICT, "The stream has the Content-Type %s", s->content_type);
+        return REFUSE(w, CONFLICT, "Content-Type must match that of the stream, %s", s->content_type);
     }
     if (has_producer) {
         KL_TRY(advance_producer(w, is_new));
     }
     if (x->seq.len > 0 && kl_slice_cmp(x->seq, kl_slice_str(s->last_seq)) <= 0) {
-        return REFUSE(w, CONFLICT, "Stream-Seq must come after '%s', byte by byte", s->last_seq);
+        return REFUSE(w, CONFLICT, "Stream-Seq must be greater than \"%s\" in byte order", s->last_seq);
     }
     if (x->seq.len > 0) {
         snprintf(s->last_seq, sizeof(s->last_seq), "%.*s", KL_FMT(x->seq));
@@ -351,7 +361,7 @@ static enum kl_rc delete_stream(struct writing *w) {
     KL_TRY(kl__durable_find(&w->in, x->path, w->s, &x->refusal, w->err));
     if (x->session->agent != NULL && !is_own(x->session, w->s)) {
         return kl_fail(w->err, KL_E_PERMISSION_DENIED,
-            "An agent deletes only streams that its token has made and that nobody else has appended to");
+            "an agent can only delete streams that its token created and that no other client has appended to");
     }
     return kl__durable_remove(&w->in, x->path, w->s, w->err);
 }
@@ -372,7 +382,7 @@ enum kl_rc kl__durable_apply(
     writing.in.batch = kl__shard(e, writing.in.scope.shard)->batch;
     x->repeated = false;
     if (kl__is_erased_since(e, x->session->user, x->begun_ns)) {
-        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "User '%.*s' was dropped", KL_FMT(x->session->user));
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "user \"%.*s\" was dropped", KL_FMT(x->session->user));
     }
     if (x->kind == KL_DURABLE_DELETE) {
         return delete_stream(&writing);
@@ -414,7 +424,7 @@ static enum kl_rc post_command(struct kl_engine_loop *l, struct kl_durable_write
         return kl_fail(&x->err, KL_E_NOMEM, "out of memory");
     }
     KL_TRY(kl_agent_need(x->session, KL_AGENT_WRITE, "Writing to a stream", &x->err));
-    KL_TRY(kl_format_need(KL_FORMAT_AGENTS, "A durable stream", &x->err));
+    KL_TRY(kl_format_need(KL_FORMAT_AGENTS, "a durable stream", &x->err));
     *c = (struct command){.write = x,
         .hash = kl__durable_hash(scope.user, kl_slice_str(x->path)),
         .cmd = {.engine = e,
@@ -424,9 +434,11 @@ static enum kl_rc post_command(struct kl_engine_loop *l, struct kl_durable_write
             .finish = finish_command,
             .reads_batch = true}};
     enum kl_rc rc = kl__cmd_post(&c->cmd);
-    return rc == KL_OK ? KL_OK
-                       : kl_fail(&x->err, rc, "The server is %s",
-                             rc == KL_E_SHUTTING_DOWN ? "shutting down" : "overloaded: try again");
+    if (rc != KL_OK) {
+        return kl_fail(
+            &x->err, rc, "the server is %s", rc == KL_E_SHUTTING_DOWN ? "shutting down" : "overloaded; try again");
+    }
+    return KL_OK;
 }
 
 void kl_durable_write(struct kl_engine_loop *l, struct kl_durable_write *x, struct kl_arena *arena) {

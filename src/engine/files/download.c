@@ -39,10 +39,10 @@ static enum kl_rc choose_table(struct search *s, const struct kl_file_address *a
         return kl_fail(err, KL_E_NOT_FOUND, "Table '%.*s:%.*s' not found", KL_FMT(a->ns), KL_FMT(a->table));
     }
     if (!kl_table_is_stored(t)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "Stream and system tables have no files");
+        return kl_fail(err, KL_E_INVALID_INPUT, "STREAM and system tables cannot contain files");
     }
     if (a->user.len > 0 && t->type == KL_TABLE_SHARED) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "user_id is for files of USER tables");
+        return kl_fail(err, KL_E_INVALID_INPUT, "user_id is only valid for files of USER tables");
     }
     if (a->user.len > 0 && !kl_slice_eq(a->user, s->session.user)) {
         KL_TRY(kl_engine_act_as(s->engine, &s->session, a->user, s->arena, err));
@@ -200,7 +200,7 @@ static enum kl_rc open_link(struct kl_engine *e, const struct kl_file_address *a
     struct kl_open_file *ret, struct kl_err *err) {
     int64_t id;
     if (!kl_file_stored_id(a->name, &id) || !kl_file_check_link(a->user, id, a->expires_s, a->signature)) {
-        return kl_fail(err, KL_E_PERMISSION_DENIED, "This link is not valid, or not any more");
+        return kl_fail(err, KL_E_PERMISSION_DENIED, "the link is invalid or has expired");
     }
     KL_TRY(find_linked(e, a, id, arena, &ret->about, err));
     return open_content(e, ret, err);
@@ -218,7 +218,7 @@ enum kl_rc kl__storage_trouble(const char *storage_id, enum kl_rc rc, struct kl_
         return rc;
     }
     kl_log_warn("files", "%s", err->msg);
-    return kl_fail(err, KL_E_OVERLOADED, "The storage of this file does not answer; try again later");
+    return kl_fail(err, KL_E_OVERLOADED, "the storage of this file is not responding; try again later");
 }
 
 /* ---- opening ---- */
@@ -253,7 +253,7 @@ enum kl_rc kl_engine_file_open(struct kl_engine *e, const struct kl_file_address
             return rc;
         }
     }
-    return kl_fail(err, KL_E_OVERLOADED, "Tables are being changed; try again");
+    return kl_fail(err, KL_E_OVERLOADED, "tables are being changed concurrently; try again");
 }
 
 static enum kl_rc check_content(struct kl_open_file *f, uint64_t offset, struct kl_slice piece, struct kl_err *err) {
@@ -262,10 +262,11 @@ static enum kl_rc check_content(struct kl_open_file *f, uint64_t offset, struct 
     }
     XXH3_64bits_update(f->digest, piece.ptr, piece.len);
     f->checked += piece.len;
-    return f->checked < f->about.size || XXH3_64bits_digest(f->digest) == f->about.checksum
-               ? KL_OK
-               : kl_fail(err, KL_E_CORRUPT, "file %s in storage '%s' is not what was written", f->about.path.ptr,
-                     f->about.storage_id.ptr);
+    if (f->checked >= f->about.size && XXH3_64bits_digest(f->digest) != f->about.checksum) {
+        return kl_fail(err, KL_E_CORRUPT, "file %s in storage '%s' is corrupt: checksum mismatch", f->about.path.ptr,
+            f->about.storage_id.ptr);
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl_engine_file_read(struct kl_open_file *f, uint64_t offset, size_t length, struct kl_buf *out,

@@ -209,7 +209,7 @@ void kl__files_sweep(struct kl_engine *e) {
         }
     }
     if (rc != KL_OK && !e->stopping) {
-        kl_log_warn(TARGET, "files that no row names stay for now: %s", err.msg);
+        kl_log_warn(TARGET, "could not remove unreferenced files; will retry later: %s", err.msg);
     }
     kl_cat_release(cat);
     kl__garbage_sweep(e, PATIENCE_MS);

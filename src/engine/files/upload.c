@@ -42,7 +42,8 @@ static enum kl_rc match_parts(
         }
         if (!named || find_part(x, x->parts[i].key) != &x->parts[i]) {
             return kl_fail(err, KL_E_EXTRA_FILE,
-                named ? "There are two parts named file:%.*s" : "No FILE() in the statement names the part file:%.*s",
+                named ? "there are two parts named file:%.*s"
+                      : "no FILE() in the statement refers to the part file:%.*s",
                 KL_FMT(x->parts[i].key));
         }
     }
@@ -72,7 +73,7 @@ static enum kl_rc fill_in(
     *ret = text.failed || reference.failed ? KL_SLICE_NONE : kl_arena_dup(x->arena, kl_buf_view(&text));
     kl_buf_deinit(&text);
     kl_buf_deinit(&reference);
-    return ret->ptr != NULL ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "the request is larger than its memory");
+    return ret->ptr != NULL ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
 }
 
 /* ---- the table ---- */
@@ -99,17 +100,19 @@ static bool writes_files(const struct kl_plan *p) {
 /* Checks that the plan is an INSERT or UPDATE that writes to a FILE column of a USER or SHARED table. */
 static enum kl_rc check_target(const struct kl_plan *p, struct kl_err *err) {
     if (p->kind != KL_PLAN_INSERT && p->kind != KL_PLAN_UPDATE) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "Files belong into an INSERT or an UPDATE");
+        return kl_fail(err, KL_E_INVALID_INPUT, "file uploads require an INSERT or UPDATE statement");
     }
     if (!kl_table_is_stored(p->table)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "File uploads are not supported for stream or system tables");
     }
     if (!p->table->has_files) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "Table %s has no FILE column", p->table->qualified.ptr);
+        return kl_fail(err, KL_E_INVALID_INPUT, "table \"%s\" has no FILE column", p->table->qualified.ptr);
     }
-    return writes_files(p) ? KL_OK
-                           : kl_fail(err, KL_E_INVALID_INPUT, "The statement writes no FILE column of table %s",
-                                 p->table->qualified.ptr);
+    if (!writes_files(p)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "the statement does not write to a FILE column of table \"%s\"",
+            p->table->qualified.ptr);
+    }
+    return KL_OK;
 }
 
 /* Finds the target table and scope by binding the statement as it will run, so that a caller without write permission
@@ -209,9 +212,10 @@ static enum kl_rc choose_path(struct reserve *r, struct kl_file *f, struct kl_er
     f->storage_id = kl_slice_str(r->storage_id);
     f->path = path.failed ? KL_SLICE_NONE : kl_arena_dup(x->arena, kl_buf_view(&path));
     kl_buf_deinit(&path);
-    return f->path.ptr != NULL
-               ? KL_OK
-               : kl_fail(err, KL_E_TOO_LARGE, "the path of a file is too long for storage '%s'", r->storage_id);
+    if (f->path.ptr == NULL) {
+        return kl_fail(err, KL_E_TOO_LARGE, "the path of a file is too long for storage \"%s\"", r->storage_id);
+    }
+    return KL_OK;
 }
 
 /* Reads the size of the user's files in the other shard. A user's own partitions are in one shard and SHARED tables are
@@ -251,10 +255,11 @@ static enum kl_rc check_quota(const struct reserve *r, struct kl__writer *w, str
         return KL_OK;
     }
     kl_fail(err, KL_E_FILE_QUOTA,
-        "The files of user '%.*s' may have %llu bytes together (files.user_bytes): they have %llu, and %llu more do "
-        "not fit",
+        "the files of user \"%.*s\" are limited to %llu bytes in total (files.user_bytes): %llu bytes are in use, and "
+        "%llu more do not fit",
         KL_FMT(x->user), (unsigned long long)most, (unsigned long long)used, (unsigned long long)more);
-    kl_err_hint(err, "Deleted files count until the DELETED_RETENTION_HOURS of their table are over.");
+    kl_err_hint(
+        err, "Deleted files count toward the limit until the DELETED_RETENTION_HOURS of their table have passed.");
     return KL_E_FILE_QUOTA;
 }
 
@@ -291,7 +296,7 @@ static enum kl_rc apply_reserve(struct kl__cmd *c, struct kl__writer *w, struct 
         return kl_fail(&c->err, KL_E_NOT_FOUND, "the table was dropped");
     }
     if (x->user.len > 0 && kl__is_erased_since(w->engine, x->user, x->begun_ns)) {
-        return kl_fail(&c->err, KL_E_NOT_FOUND, "User '%.*s' was dropped", KL_FMT(x->user));
+        return kl_fail(&c->err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(x->user));
     }
     KL_TRY(check_quota(r, w, s, &c->err));
     for (size_t i = 0; i < x->n_files; i++) {
@@ -366,7 +371,7 @@ static enum kl_rc put_content(
     rc = rc == KL_OK ? kl__replicas_make(e, o, f->path.ptr, x->cancelled, err) : rc;
     if (rc == KL_OK && x->user.len > 0 && kl__is_erased_since(e, x->user, x->begun_ns)) {
         kl_blob_delete(kl__archive_blob(o), f->path.ptr, NULL, &ignored);
-        rc = kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' was dropped", KL_FMT(x->user));
+        rc = kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(x->user));
     }
     kl__archive_close(e, o);
     return rc;
@@ -459,7 +464,8 @@ void kl_engine_upload_end(struct kl_engine *e, struct kl_upload *x) {
         struct forget f = {.upload = x};
         kl__awaited_init(&f.awaited, e, x->scope.shard, apply_forget);
         if (kl__awaited_end(&f.awaited, kl__cmd_post(&f.awaited.cmd), &err) != KL_OK) {
-            kl_log_warn("files", "files of a failed statement stay until the next start: %s", err.msg);
+            kl_log_warn("files",
+                "could not remove the files of a failed statement; they remain until the next startup: %s", err.msg);
         }
     }
     if (unnamed || garbage) {

@@ -36,7 +36,7 @@ void kl__as_of_free(struct kl__as_of *a) { free(a); }
 static enum kl_rc fail_no_history(const struct kl_table *t, struct kl_err *err) {
     kl_fail(err, KL_E_EXEC, "AS OF cannot read %s, which keeps no history", t->qualified.ptr);
     if (kl_table_is_stored(t)) {
-        kl_err_hint(err, "ALTER TABLE %s SET (HISTORY = '7 days') keeps it from then on.", t->qualified.ptr);
+        kl_err_hint(err, "Run ALTER TABLE %s SET (HISTORY = '7 days') to keep history from now on.", t->qualified.ptr);
     }
     return KL_E_EXEC;
 }

@@ -51,7 +51,7 @@ enum kl_rc kl__entry_key_table(struct kl_slice key, const struct kl_scope *scope
     kl_key_partition(&prefix, scope, KL_PAST_ID);
     kl_reader_init(&r, kl_slice_from(key, prefix.len));
     *ret = kl_read_be32(&r);
-    return r.failed ? kl_fail(err, KL_E_CORRUPT, "a key is damaged") : KL_OK;
+    return r.failed ? kl_fail(err, KL_E_CORRUPT, "a history key is corrupt") : KL_OK;
 }
 
 /* Start and rewrite keys store the table id in 64 bits. No table has the id 0, so a leading zero u32 identifies
@@ -113,7 +113,7 @@ void kl__change_record_put(
 }
 
 static enum kl_rc fail_damaged(const char *what, int64_t number, struct kl_err *err) {
-    return kl_fail(err, KL_E_CORRUPT, "the history of %s %lld is damaged", what, (long long)number);
+    return kl_fail(err, KL_E_CORRUPT, "the history of %s %lld is corrupt", what, (long long)number);
 }
 
 enum kl_rc kl__record_decode(
@@ -139,7 +139,7 @@ enum kl_rc kl__record_decode(
     }
     c.last_seq = id + (int64_t)span;
     if (arena != NULL && (c.tables = KL_ARENA_ARRAY(arena, struct kl__change_table, n + 1)) == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "there are more changes than fit into memory");
+        return kl_fail(err, KL_E_TOO_LARGE, "the changes do not fit in memory");
     }
     for (; arena != NULL && c.n_tables < n; c.n_tables++) {
         struct kl__change_table *t = &c.tables[c.n_tables];

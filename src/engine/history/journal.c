@@ -34,7 +34,7 @@ struct kl__journal {
 };
 
 static enum kl_rc fail_no_room(struct kl_err *err) {
-    return kl_fail(err, KL_E_TOO_LARGE, "the history of this commit does not fit into memory; change fewer rows");
+    return kl_fail(err, KL_E_TOO_LARGE, "the history of this commit does not fit in memory; change fewer rows");
 }
 
 /* ---- the user, actor and reason of a change ---- */

@@ -126,7 +126,9 @@ static enum kl_rc verify_table(struct kl__history_reader *h, struct kl__change_r
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }
-    return c.at_us > start_us ? kl_fail(err, KL_E_CORRUPT, "change %lld lacks rows", (long long)c.id) : KL_OK;
+    return c.at_us > start_us
+               ? kl_fail(err, KL_E_CORRUPT, "rows of change %lld are missing from the history", (long long)c.id)
+               : KL_OK;
 }
 
 static enum kl_rc verify_records(struct kl__history_reader *h, struct kl_arena *arena, struct kl_err *err) {
@@ -136,7 +138,7 @@ static enum kl_rc verify_records(struct kl__history_reader *h, struct kl_arena *
         kl_arena_reset(arena);
         KL_TRY(kl__record_decode(kl_iter_value(h->records), id, arena, &c, err));
         if (c.id <= before.last_seq || c.at_us <= before.at_us) {
-            return kl_fail(err, KL_E_CORRUPT, "change %lld does not follow the one before it", (long long)id);
+            return kl_fail(err, KL_E_CORRUPT, "change %lld is out of order with the previous change", (long long)id);
         }
         for (size_t i = 0; i < c.n_tables; i++) {
             KL_TRY(verify_table(h, c, i, err));

@@ -33,7 +33,7 @@ enum kl_rc kl__record_from(struct kl__history_reader *h, int64_t from, int64_t *
     for (kl_iter_seek(it, kl_key_view(&key)); kl_iter_valid(it); kl_iter_next(it)) {
         if (kl__is_record_key(kl_iter_key(it), &h->scope)) {
             *ret_id = kl_key_row_seq(kl_iter_key(it));
-            return *ret_id > 0 && *ret_id < KL_OWN_SEQ ? KL_OK : kl_fail(err, KL_E_CORRUPT, "a key is damaged");
+            return *ret_id > 0 && *ret_id < KL_OWN_SEQ ? KL_OK : kl_fail(err, KL_E_CORRUPT, "a history key is corrupt");
         }
     }
     return end_of(it, err);
@@ -64,7 +64,7 @@ static enum kl_rc read_mark(struct kl__history_reader *h, int64_t id, int64_t *r
     }
     *ret = mark.value.len == sizeof(id) ? kl_key_row_seq(mark.value) : 0;
     kl_pinned_release(&mark);
-    return *ret > id ? KL_OK : kl_fail(err, KL_E_CORRUPT, "the mark of change %lld is damaged", (long long)id);
+    return *ret > id ? KL_OK : kl_fail(err, KL_E_CORRUPT, "the undo marker of change %lld is corrupt", (long long)id);
 }
 
 /* Sets c->undone_by by following the chain of undos. Each undo reverts the previous one, so the change counts as undone
@@ -101,7 +101,7 @@ static enum kl_rc take_record(struct kl__history_reader *h, int64_t id, struct k
     struct kl_arena_mark mark = kl_arena_mark(arena);
     struct kl_slice value = kl_arena_dup(arena, kl_iter_value(h->records));
     if (value.ptr == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "there are more changes than fit into memory");
+        return kl_fail(err, KL_E_TOO_LARGE, "the changes do not fit in memory");
     }
     KL_TRY(kl__record_decode(value, id, arena, ret, err));
     if (!is_kept(h->cat, ret)) {

@@ -56,7 +56,7 @@ enum kl_rc kl__history_start_decode(struct kl_slice value, int64_t *ret_us, stru
     struct kl_reader r;
     kl_reader_init(&r, value);
     *ret_us = (int64_t)kl_read_le64(&r);
-    return r.failed ? kl_fail(err, KL_E_CORRUPT, "the start of a table's history is damaged") : KL_OK;
+    return r.failed ? kl_fail(err, KL_E_CORRUPT, "the start time of a table's history is corrupt") : KL_OK;
 }
 
 static enum kl_rc read_time(

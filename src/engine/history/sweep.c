@@ -307,7 +307,7 @@ void kl__history_sweep(struct kl_engine *e) {
     sweep_init(&s, e, &e->stopping);
     kl__sweep_records(e, KL_CHANGES_ID, "old changes", sweep_scope, &s);
     if (sweep_end(&s, KL_OK, &err) != KL_OK && !e->stopping) {
-        kl_log_warn(TARGET, "old changes stay for now: %s", err.msg);
+        kl_log_warn(TARGET, "could not remove expired changes: %s", err.msg);
     }
     if (kl__by_user_fill(e, &err) != KL_OK && !e->stopping) {
         kl_log_warn(TARGET, "could not index changes by user: %s", err.msg);

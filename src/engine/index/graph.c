@@ -47,7 +47,7 @@ struct kl__graph {
 enum kl_rc kl__vector_available(struct kl_err *err) { return kl__usearch_load(err); }
 
 static enum kl_rc fail(struct kl_err *err, const char *why) {
-    return kl_fail(err, KL_E_INTERNAL, "the vector index: %s", why);
+    return kl_fail(err, KL_E_INTERNAL, "vector index error: %s", why);
 }
 
 static float measure(const void *a, const void *b, void *state) {
@@ -295,7 +295,7 @@ enum kl_rc kl__graph_save(const struct kl__graph *g, const char *path, struct kl
     if (fd >= 0) {
         close(fd);
     }
-    return good ? KL_OK : fail(err, "its rows cannot be written");
+    return good ? KL_OK : fail(err, "could not write the row list");
 }
 
 /* Loads the row list, which follows the library's data in the file and is itself followed by the row count. */
@@ -323,10 +323,10 @@ enum kl_rc kl__graph_load(struct kl__graph *g, const char *path, uint64_t bytes,
     const char *why = NULL;
     kl_usearch.load(g->index, path, &why);
     if (why != NULL || kl_usearch.dimensions(g->index, &why) != g->dim) {
-        return fail(err, why != NULL ? why : "its file is of another column");
+        return fail(err, why != NULL ? why : "the file has the wrong number of dimensions");
     }
     if (!load_rows(g, path, bytes) || kl_usearch.size(g->index, &why) != g->n_nodes) {
-        return fail(err, "its file does not have its rows");
+        return fail(err, "the file's row list is missing or does not match its graph");
     }
     return prepare(g, err);
 }

@@ -148,7 +148,7 @@ static enum kl_rc read_blocks(struct lookup *l, struct kl_iter *it, struct ids *
         l->blocks_left--;
         KL_TRY(kl_steps_charge(l->steps, kl_iter_value(it).len, err));
         if (!add_block(ids, kl_iter_value(it), l->upto)) {
-            return kl_fail(err, KL_E_CORRUPT, "a block of a text index is damaged");
+            return kl_fail(err, KL_E_CORRUPT, "a block of a text index is corrupt");
         }
         if (ids->n > room) {
             sort_ids(ids);
@@ -184,7 +184,7 @@ static enum kl_rc add_rows_written(struct lookup *l, struct kl_slice written, st
         if (l->blocks_left == 0) {
             rc = KL_E_COSTLY;
         } else if (stem.len > KL_TEXT_STEM_BYTES) {
-            rc = kl_fail(err, KL_E_CORRUPT, "a word of a text index is damaged");
+            rc = kl_fail(err, KL_E_CORRUPT, "a word entry of a text index is corrupt");
         } else if (!kl_slice_starts_with(stem, written) && kl_map_put(&seen, stem, &seen) == NULL) {
             l->blocks_left--;
             rc = add_rows_of(l, stem, true, ids, err);
@@ -204,7 +204,7 @@ static enum kl_rc find_word(void *ctx, struct kl_slice word, enum kl_text_part p
     rc = rc == KL_OK && part == KL_TEXT_WRITTEN ? add_rows_written(l, word, &ids, err) : rc;
     *ret = (struct kl_text_set){kl_arena_alloc(arena, (ids.n + 1) * sizeof(int64_t)), ids.n};
     if (rc == KL_OK && !ret->ids) {
-        rc = kl_fail(err, KL_E_TOO_LARGE, "the search finds more texts than fit into its memory");
+        rc = kl_fail(err, KL_E_TOO_LARGE, "the text search matches too many rows for the query's memory limit");
     }
     if (rc == KL_OK && ids.n > 0) {
         memcpy(ret->ids, ids.list, ids.n * sizeof(int64_t));
@@ -369,7 +369,7 @@ static enum kl_rc apply_puts(struct kl__cmd *c, struct kl__writer *w, struct kl_
     const struct kl_table *t = kl_cat_table_by_id(w->cat, x->table->id);
     bool erased = x->scope.user.len > 0 && kl__is_erased_since(x->engine, x->scope.user, x->since_ns);
     if (!t || !kl_table_index(t, x->index) || erased) {
-        return kl_fail(&c->err, KL_E_NOT_FOUND, "the index is gone");
+        return kl_fail(&c->err, KL_E_NOT_FOUND, "the index no longer exists");
     }
     for (size_t i = 0; i < x->n_puts; i++) {
         kl_batch_put(s->batch, KL_CF_IDX, x->puts[i].key, x->puts[i].value);
@@ -422,7 +422,7 @@ static enum kl_rc last_block(struct extension *x, struct kl_iter *it, struct kl_
         *ret_last = seq;
     }
     *ret_first = kl_key_row_seq(kl_iter_key(it));
-    return r.failed ? kl_fail(&x->err, KL_E_CORRUPT, "a block of a text index is damaged") : KL_OK;
+    return r.failed ? kl_fail(&x->err, KL_E_CORRUPT, "a block of a text index is corrupt") : KL_OK;
 }
 
 /* Appends a word's new postings to its last block, starting a new block whenever one is full, and queues the blocks for
@@ -527,8 +527,8 @@ static enum kl_rc forget_dead(struct extension *x) {
     if (x->state.added <= 2 * live + FIRST_COUNT / 2) {
         return KL_OK;
     }
-    kl_log_info(
-        TARGET, "most rows of text index %u of %s are gone: it is built anew", x->index, x->table->qualified.ptr);
+    kl_log_info(TARGET, "rebuilding text index %u of table \"%s\" because most of its rows were deleted", x->index,
+        x->table->qualified.ptr);
     x->state = (struct state){0};
     return kl__remove_partition(x->engine, KL_CF_IDX, &x->scope, x->index, &x->err);
 }
@@ -580,7 +580,7 @@ static void run(struct kl_task *t) {
         return;
     }
     if (rc != KL_OK && rc != KL_E_NOT_FOUND && rc != KL_E_SHUTTING_DOWN) {
-        kl_log_warn(TARGET, "a text index of table %s was not extended: %s", x->table->qualified.ptr, x->err.msg);
+        kl_log_warn(TARGET, "could not extend a text index of table \"%s\": %s", x->table->qualified.ptr, x->err.msg);
     }
     extension_free(x);
 }
@@ -718,7 +718,7 @@ enum kl_rc kl__text_open(struct kl_engine *e, const struct kl_scan *scan, const 
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
     struct kl__found *found = KL_ARENA_NEW(scan->arena, struct kl__found);
     if (!found) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the query is larger than its memory");
+        return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
     }
     KL_TRY(kl__text_find(e, scan, path->search, ev, found, err));
     struct kl_scan rows = *scan;

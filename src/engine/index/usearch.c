@@ -18,7 +18,7 @@ static struct kl_err failure; /* result of the first and only attempt to load th
 
 static void fail(struct kl_err *err, const char *why) {
     kl_fail(err, KL_E_INTERNAL, "vector indexes are not available: %s", why != NULL ? why : "no reason given");
-    kl_err_hint(err, "run scripts/setup.sh, or set KALAMDB_USEARCH_LIBRARY to the path of libusearch.so");
+    kl_err_hint(err, "Run scripts/setup.sh, or set KALAMDB_USEARCH_LIBRARY to the path of libusearch.so.");
 }
 
 /* Opens the library, checks its version, and resolves its functions into kl_usearch. Sets `err` on failure. */

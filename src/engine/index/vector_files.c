@@ -112,7 +112,7 @@ void kl__vector_file_save(
          * the deletion missed. */
         unlink(path);
     } else if (!good) {
-        kl_log_warn(TARGET, "a vector index was not saved: %s", err.msg[0] != '\0' ? err.msg : strerror(errno));
+        kl_log_warn(TARGET, "could not save a vector index: %s", err.msg[0] != '\0' ? err.msg : strerror(errno));
     }
 }
 
@@ -146,8 +146,8 @@ enum kl_rc kl__vector_file_load(const struct kl__vector_file *f, struct kl__grap
     bool good = read_foot(fd, f, &foot);
     close(fd);
     if (!good || kl__graph_load(g, path, foot.body, &err) != KL_OK) {
-        kl_log_warn(TARGET, "the file of a vector index cannot be used and is made again: %s",
-            err.msg[0] != '\0' ? err.msg : "its checksum differs");
+        kl_log_warn(TARGET, "rebuilding a vector index because its file cannot be used: %s",
+            err.msg[0] != '\0' ? err.msg : "checksum mismatch");
         unlink(path);
         return KL_E_NOT_FOUND;
     }

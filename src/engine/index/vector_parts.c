@@ -193,7 +193,7 @@ static enum kl_rc add_row(
         pthread_rwlock_unlock(&p->lock);
     }
     if (rc != KL_OK) {
-        kl_log_warn(TARGET, "a vector index cannot take a row: %s", err.msg);
+        kl_log_warn(TARGET, "could not add a row to a vector index: %s", err.msg);
     }
     return rc;
 }
@@ -309,8 +309,8 @@ static enum kl_rc extend(
         }
         if (rc == KL_OK && !count_bytes(p->engine->vectors, p)) {
             kl_log_warn(TARGET,
-                "index %s of table %s does not fit into storage.vector_index_bytes: scans do without it", s.ix->name,
-                s.table->qualified.ptr);
+                "index \"%s\" of table \"%s\" exceeds storage.vector_index_bytes; searches will scan the table instead",
+                s.ix->name, s.table->qualified.ptr);
             rc = KL_E_TOO_LARGE;
         }
     }

@@ -136,7 +136,7 @@ static enum kl_rc judge_init(struct judge *j, struct kl_engine *e, const struct 
     j->ev.row = j->row;
     j->err = err;
     if (j->row == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the query is larger than its memory");
+        return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
     }
     KL_TRY(kl__finder_new(e, &rows, &j->anywhere, err));
     rows.here = true;

@@ -56,7 +56,7 @@ enum kl_rc kl_engine_connect(struct kl_engine *e, struct kl_activity *a, uint32_
     pthread_mutex_unlock(&c->lock);
     if (!room) {
         kl_fail(err, KL_E_OVERLOADED, "too many connections for user \"%.*s\" (at most %u)", KL_FMT(a->user), most);
-        kl_err_hint(err, "Use a smaller pool, or allow more: postgres.max_connections_per_user.");
+        kl_err_hint(err, "Use a smaller connection pool, or raise postgres.max_connections_per_user.");
     }
     return room ? KL_OK : KL_E_OVERLOADED;
 }

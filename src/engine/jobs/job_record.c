@@ -71,9 +71,7 @@ void kl__job_encode(const struct kl__job *job, struct kl_buf *out) {
     }
 }
 
-static enum kl_rc fail_damaged(struct kl_err *err) {
-    return kl_fail(err, KL_E_CORRUPT, "the record of a job is damaged");
-}
+static enum kl_rc fail_damaged(struct kl_err *err) { return kl_fail(err, KL_E_CORRUPT, "a job record is corrupt"); }
 
 enum kl_rc kl__job_decode(struct kl_slice key, struct kl_slice rec, struct kl__job **ret, struct kl_err *err) {
     struct kl_reader k, v;

@@ -96,7 +96,7 @@ static void save_or_log(struct kl__jobs *j, const struct kl__job *job) {
     struct kl_err err;
     memcpy(id, job->id, sizeof(id));
     if (kl__job_save(j, job, &err) != KL_OK) {
-        kl_log_error(TARGET, "the state of job %s was not recorded: %s", id, err.msg);
+        kl_log_error(TARGET, "could not record the state of job %s: %s", id, err.msg);
     }
 }
 
@@ -108,7 +108,8 @@ static enum kl_rc run_kind(struct kl__jobs *j, const struct kl__job_kind *k, str
     enum kl_rc rc =
         job->crashes < CRASHES_MAX
             ? k->run(j->engine, job, err)
-            : kl_fail(err, KL_E_INTERNAL, "given up: the server ended %u times in a row while it ran", job->crashes);
+            : kl_fail(err, KL_E_INTERNAL,
+                  "aborted because the server crashed %u times in a row while the job was running", job->crashes);
     if (rc != KL_OK && rc != KL_E_UNCHANGED && rc != KL_E_CANCELLED && !job->stop) {
         if (err->msg[0] == '\0') {
             kl_fail(err, rc, "%s", kl_rc_name(rc));

@@ -178,11 +178,11 @@ static enum kl_rc check_request(const struct kl__job_request *r, struct kl_err *
     const struct kl_slice texts[] = {r->subject, r->parameters, r->key};
     for (size_t i = 0; i < KL_LEN(texts); i++) {
         if (texts[i].len > KL__JOB_TEXT_MAX) {
-            return kl_fail(err, KL_E_TOO_LARGE, "a text of a job may have %d bytes, this one has %zu", KL__JOB_TEXT_MAX,
-                texts[i].len);
+            return kl_fail(err, KL_E_TOO_LARGE, "job parameter exceeds the limit of %d bytes: it has %zu",
+                KL__JOB_TEXT_MAX, texts[i].len);
         }
         if (texts[i].len > 0 && memchr(texts[i].ptr, 0, texts[i].len) != NULL) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "a text of a job has a NUL character in it");
+            return kl_fail(err, KL_E_INVALID_INPUT, "job parameter contains a NUL character");
         }
     }
     return KL_OK;
@@ -301,7 +301,7 @@ enum kl_rc kl__job_cancel(struct kl_engine *e, struct kl_slice id, struct kl_err
     } else if (job->status >= KL__JOB_COMPLETED) {
         rc = kl_fail(err, KL_E_EXEC, "Cannot cancel job in status '%s'", kl__job_status_name(job->status));
     } else if (job->last_step) {
-        rc = kl_fail(err, KL_E_EXEC, "Job %s is about to end and can no longer be cancelled", job->id);
+        rc = kl_fail(err, KL_E_EXEC, "job %s is about to finish and can no longer be cancelled", job->id);
     } else {
         job->status = KL__JOB_CANCELLED;
         job->stop = true;
@@ -379,7 +379,7 @@ static enum kl_rc load_jobs(struct kl__jobs *j, bool runs, const struct kl_clust
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         struct kl__job *job;
         if (kl__job_decode(kl_iter_key(it), kl_iter_value(it), &job, err) != KL_OK) {
-            kl_log_error(TARGET, "%s: it is left out", err->msg); /* not a reason to fail the startup */
+            kl_log_error(TARGET, "%s; skipping it", err->msg); /* not a reason to fail the startup */
             continue;
         }
         if (find_job(j, kl_slice_str(job->id)) != NULL) { /* a thread is still working on the job */
@@ -485,7 +485,7 @@ void kl__jobs_sweep(struct kl_engine *e) {
     pthread_mutex_lock(&j->lock);
     drop_old(j, &x.gone);
     if (x.gone.len > 0 && run_saving(j, &x, false, &err) != KL_OK) {
-        kl_log_error(TARGET, "old jobs stay for now: %s", err.msg);
+        kl_log_error(TARGET, "could not remove old jobs: %s", err.msg);
     }
     pthread_mutex_unlock(&j->lock);
 }

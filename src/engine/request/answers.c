@@ -29,7 +29,7 @@ static enum kl_rc answers_begin(struct kl_sink *s, const struct kl_sink_col *col
     struct kl__answers *a = KL_CONTAINER_OF(s, struct kl__answers, sink);
     struct kl__answer *r = new_answer(a);
     if (r == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the request is larger than its memory");
+        return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
     r->rows = kl__rows_new(a->x->charge);
     const struct kl__run *run = a->x->run;

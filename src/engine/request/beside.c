@@ -58,7 +58,8 @@ static void come_back(struct kl__run *r) {
         r->ctx.until.deadline_ns = b->own_deadline_ns;
     }
     if (b->rc == KL_E_CONFLICT || (b->rc == KL_E_TIMEOUT && b->is_hurried)) {
-        b->rc = fail_lost(&b->err);
+        b->rc = kl_fail(&b->err, KL_E_CONFLICT,
+            "could not serialize access: rows that the statement reads or changes kept changing; try again");
     }
     b->done(r);
 }

@@ -110,7 +110,7 @@ static enum kl_rc explain_file_call(struct kl__run *r, const struct kl__stmt *s,
 static enum kl_rc list_given(struct kl__run *r, const struct kl__stmt *s, struct kl_sql_ctx *ctx) {
     struct kl_given *list = KL_ARENA_ARRAY(r->x->arena, struct kl_given, s->place + 1);
     if (list == NULL) {
-        return kl_fail(r->err, KL_E_TOO_LARGE, "the request is larger than its memory");
+        return kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
     for (const struct kl__stmt *before = s - s->place; before < s; before++) {
         if (before->given != NULL) {
@@ -277,13 +277,13 @@ static bool may_be_mended(enum kl_rc rc, bool altered, bool inside) {
 static enum kl_rc add_statement(struct kl__run *r, const struct kl__stmt *s) {
     if (r->n == KL_SQL_MAX_STATEMENTS) {
         return kl_fail(
-            r->err, KL_E_BATCH_PARSE, "Too many statements in one request (at most %d)", KL_SQL_MAX_STATEMENTS);
+            r->err, KL_E_BATCH_PARSE, "too many statements in one request (at most %d)", KL_SQL_MAX_STATEMENTS);
     }
     if (r->n == r->cap) {
         r->cap = r->cap > 0 ? r->cap * 4 : 1;
         struct kl__stmt *stmts = KL_ARENA_ARRAY(r->x->arena, struct kl__stmt, r->cap);
         if (stmts == NULL) {
-            return kl_fail(r->err, KL_E_TOO_LARGE, "the request has more statements than fit into its memory");
+            return kl_fail(r->err, KL_E_TOO_LARGE, "the statements of the request exceed its memory limit");
         }
         if (r->n > 0) {
             memcpy(stmts, r->stmts, r->n * sizeof(*stmts));

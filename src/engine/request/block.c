@@ -74,7 +74,7 @@ enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
     x->transaction_id = kl_arena_dup(x->arena, kl_slice_str(r->open->id));
     if (x->transaction_id.ptr == NULL) {
         kl__run_end_open(r);
-        return kl_fail(r->err, KL_E_TOO_LARGE, "the request is larger than its memory");
+        return kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
     return KL_OK;
 }

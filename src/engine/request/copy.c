@@ -98,8 +98,8 @@ static void end_copy(struct kl__copy *c) {
         kl__run_message(r, c->done.rows, "Copied %llu row(s)", (unsigned long long)c->done.rows);
         c->rc = tell_left_out(c, r->err);
     } else if (r->err->hint[0] == '\0' && c->done.rows > 0) {
-        kl_err_hint(r->err, "%llu rows are in the table%s", (unsigned long long)c->done.rows,
-            c->place.kept ? ", and the same request goes on behind them" : "");
+        kl_err_hint(r->err, "%llu rows have already been inserted%s.", (unsigned long long)c->done.rows,
+            c->place.kept ? "; send the same request again to continue after them" : "");
     }
     r->rc = c->rc;
     r->copy = NULL;
@@ -229,13 +229,13 @@ static enum kl_rc bind_again(struct kl__copy *c) {
     struct kl__run *r = c->r;
     struct kl__stmt *s = &r->stmts[r->i];
     if (++c->retries > KL__STALE_RETRIES) {
-        return kl_fail(r->err, KL_E_CONFLICT, "the schema of the table keeps changing, try again");
+        return kl_fail(r->err, KL_E_CONFLICT, "the schema of the table keeps changing; try again");
     }
     r->binding = (struct kl_sql_budget){.cpu_ns = KL_SQL_LOOP_ONLY_NS};
     KL_TRY(kl__run_bind(r, s, r->l->cache));
     return kl__copy_columns_same(&c->text.columns, s->bound.plan)
                ? KL_OK
-               : kl_fail(r->err, KL_E_EXEC, "the columns of the table have changed");
+               : kl_fail(r->err, KL_E_EXEC, "the columns of the table changed during COPY");
 }
 
 /* Handles the result of writing a batch: retries it if the plan was stale, and otherwise records the progress or the
@@ -392,8 +392,9 @@ static enum kl_rc find_place(struct kl__copy *c, struct kl_err *err) {
     uint64_t before = c->r->x->feed->rows_before;
     KL_TRY(kl__import_position_read(&c->place, c->r, err));
     if (c->place.kept && before > c->place.end) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "%llu rows of this import have come, and those up to %llu are missing",
-            (unsigned long long)c->place.end, (unsigned long long)before);
+        return kl_fail(err, KL_E_INVALID_INPUT,
+            "this import has received %llu rows, so the rows up to %llu are missing", (unsigned long long)c->place.end,
+            (unsigned long long)before);
     }
     c->place.end = KL_MAX(c->place.end, before);
     c->done.end = c->place.end;
@@ -407,8 +408,8 @@ static enum kl_rc find_place(struct kl__copy *c, struct kl_err *err) {
 void kl__copy_start(struct kl__run *r) {
     struct kl_feed *feed = r->x->feed;
     if (feed == NULL) {
-        r->rc = kl_fail(r->err, KL_E_EXEC, "COPY .. FROM STDIN takes its rows from the body of POST /v1/api/copy");
-        kl_err_hint(r->err, "`kalam import FILE TABLE` sends them so");
+        r->rc = kl_fail(r->err, KL_E_EXEC, "COPY .. FROM STDIN reads its rows from the body of POST /v1/api/copy");
+        kl_err_hint(r->err, "Use `kalam import FILE TABLE` to send a file to that endpoint.");
         r->go_on(r);
         return;
     }

@@ -59,7 +59,7 @@ void kl__copy_batch_deinit(struct kl__copy_batch *b) {
 void kl__copy_text_init(struct kl__copy_text *t, const struct kl_plan *p, const struct kl_charge *like) {
     const struct kl_plan_insert *insert = p->query->insert;
     t->o = p->copy;
-    t->in = (struct kl_copy_input){.name = "the text", .line = 1};
+    t->in = (struct kl_copy_input){.name = "the input", .line = 1};
     kl_copy_reader_init(&t->reader, &t->in, t->o->format);
     begin_charge(&t->charge, like);
     t->reader.arena.charge = &t->charge;
@@ -128,8 +128,8 @@ static enum kl_rc read_names(struct kl__copy_text *t, struct kl_err *err) {
         size_t at = kl_copy_match_column(&t->columns, kl_slice_str(name), i);
         if (at == SIZE_MAX || seen[at]) {
             return kl_fail(err, KL_E_INVALID_INPUT,
-                at == SIZE_MAX ? "the first line names a column \"%.100s\", which is none that is copied"
-                               : "the first line has two names for the column of \"%.100s\"",
+                at == SIZE_MAX ? "the header line names column \"%.100s\", which is not a target of COPY"
+                               : "the header line has two names for column \"%.100s\"",
                 name);
         }
         seen[at] = true;
@@ -172,7 +172,7 @@ static enum kl_rc read_value(struct kl__copy_text *t, const struct kl_copy_colum
     if (memchr(cell->text.ptr, '\0', cell->text.len) != NULL ||
         (t->o->format == KL_COPY_TEXT && !kl_utf8_valid(cell->text))) {
         /* escapes in the text format can produce any byte */
-        return kl_fail(err, KL_E_TYPE, "it is not valid UTF-8, or has a byte 0");
+        return kl_fail(err, KL_E_TYPE, "value is not valid UTF-8 or contains a NUL byte");
     }
     if (is_text) {
         *ret = kl_val_text(cell->text);

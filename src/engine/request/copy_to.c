@@ -52,7 +52,7 @@ static enum kl_rc find_columns(struct copy *c, const struct kl_bound *q, struct 
     c->sink = (struct kl_sink){take_columns, no_row, no_end, NULL};
     kl__data_files_wrap(c->files, "SELECT * FROM (", ") LIMIT 0");
     KL_TRY(kl__read(c->run, q, &c->sink, w, err));
-    return c->n > 0 ? KL_OK : kl_fail(err, KL_E_INTERNAL, "the query did not say which columns it has");
+    return c->n > 0 ? KL_OK : kl_fail(err, KL_E_INTERNAL, "could not determine the columns of the query");
 }
 
 /* ---- writing the rows ---- */
@@ -127,8 +127,8 @@ static enum kl_rc check_free(struct copy *c, struct kl_blob *b, struct kl_err *e
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
-    kl_fail(err, KL_E_EXISTS, "there is a file '%.200s' in storage '%s'", c->path, c->to->storage.ptr);
-    kl_err_hint(err, "COPY .. (OVERWRITE) replaces it");
+    kl_fail(err, KL_E_EXISTS, "file \"%.200s\" already exists in storage \"%s\"", c->path, c->to->storage.ptr);
+    kl_err_hint(err, "Use COPY .. (OVERWRITE) to replace it.");
     return KL_E_EXISTS;
 }
 
@@ -160,7 +160,7 @@ static enum kl_rc copy_claimed(struct copy *c, const struct kl_bound *q, struct 
     KL_TRY(kl__archive_open(e, storage, &o, err));
     enum kl_rc rc = kl__data_path(e, storage, c->to->path, c->path, err);
     if (rc == KL_OK && !kl__archive_claim(e, storage, c->path, false)) {
-        rc = kl_fail(err, KL_E_CONFLICT, "another statement writes '%.200s' in storage '%s'", c->path, storage);
+        rc = kl_fail(err, KL_E_CONFLICT, "another statement is writing \"%.200s\" in storage \"%s\"", c->path, storage);
     } else if (rc == KL_OK) {
         rc = copy_rows(c, q, w, kl__archive_blob(o), err);
         kl__archive_release(e, storage, c->path);

@@ -73,7 +73,7 @@ static enum kl_rc path_of(
     }
     const struct kl_val *v = &b->vals[file->path_value - 1];
     if (v->null || !kl_type_is_text(v->type)) {
-        return kl_fail(err, KL_E_INVALID_PARAMETER, "the path of a file is a text");
+        return kl_fail(err, KL_E_INVALID_PARAMETER, "file path must be a string");
     }
     *ret = kl_val_slice(v);
     return KL_OK;
@@ -177,7 +177,7 @@ enum kl_rc kl__data_files_text(struct kl__data_files *f, struct kl_arena *arena,
     kl_buf_deinit(&text);
     *ret = f->duck;
     *ret_id = ++f->texts;
-    return ok ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "the query is larger than its memory");
+    return ok ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
 }
 
 /* ---- errors ---- */
@@ -206,7 +206,7 @@ enum kl_rc kl__data_files_explain(const struct kl__data_files *f, enum kl_rc rc,
         return rc;
     }
     if (rc == KL_E_INTERNAL && f->list.n > 0) {
-        return kl_fail(err, KL_E_EXEC, "a file that the statement reads is damaged");
+        return kl_fail(err, KL_E_EXEC, "a file that the statement reads is corrupt");
     }
     rc = rc == KL_E_IO && f->list.n > 0 ? KL_E_EXEC : rc;
     if (strstr(err->msg, f->folder) != NULL) {

@@ -22,8 +22,8 @@ static bool is_pattern(const char *path) { return strpbrk(path, "*?") != NULL; }
 static enum kl_rc clean_path(struct kl_slice given, char ret[KL__DATA_PATH_BYTES], struct kl_err *err) {
     struct kl_slice path = given.len > 0 && given.ptr[0] == '/' ? kl_slice_from(given, 1) : given;
     if (path.len == 0 || path.len > KL_BLOB_PATH_MAX || memchr(path.ptr, 0, path.len) != NULL) {
-        return kl_fail(
-            err, KL_E_INVALID_INPUT, "the path of a file has 1 to %d bytes, none of them NUL", KL_BLOB_PATH_MAX);
+        return kl_fail(err, KL_E_INVALID_INPUT, "file path must be 1 to %d bytes long and must not contain NUL bytes",
+            KL_BLOB_PATH_MAX);
     }
     memcpy(ret, path.ptr, path.len);
     ret[path.len] = '\0';
@@ -44,13 +44,13 @@ enum kl_rc kl__data_path(const struct kl_engine *e, const char *storage_id, stru
     bool own;
     KL_TRY(clean_path(given, ret, err));
     if (is_pattern(ret)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "a file that is written has no * or ? in its path");
+        return kl_fail(err, KL_E_INVALID_INPUT, "the path of an output file must not contain * or ?");
     }
     KL_TRY(is_own(e, storage_id, ret, &own, err));
     if (own) {
-        kl_fail(
-            err, KL_E_INVALID_INPUT, "'%.200s' in storage '%s' is a place of the server's own files", ret, storage_id);
-        kl_err_hint(err, "choose another folder there, or make a storage for such files with CREATE STORAGE");
+        kl_fail(err, KL_E_INVALID_INPUT, "path \"%.200s\" in storage \"%s\" is reserved for the server's own files",
+            ret, storage_id);
+        kl_err_hint(err, "Choose another directory, or use CREATE STORAGE to create a storage for such files.");
         return KL_E_INVALID_INPUT;
     }
     return KL_OK;
@@ -96,8 +96,8 @@ static enum kl_rc add_one(
     struct kl_plan_file named;
     if (!kl_data_file_name(kl_slice_str(path), &named) || named.format != file->format) {
         static const char *const endings[] = {".parquet", ".csv or .tsv", ".json, .jsonl or .ndjson"};
-        return kl_fail(err, KL_E_INVALID_INPUT, "the name of '%.200s' does not end in %s%s", path,
-            endings[file->format], file->format == KL_DATA_PARQUET ? "" : ", nor in that with .gz or .zst");
+        return kl_fail(err, KL_E_INVALID_INPUT, "file name \"%.200s\" does not end in %s%s", path,
+            endings[file->format], file->format == KL_DATA_PARQUET ? "" : ", optionally followed by .gz or .zst");
     }
     if (list->n == KL__DATA_FILES_MAX) {
         return kl_fail(err, KL_E_TOO_LARGE, "a statement can read at most %d files", KL__DATA_FILES_MAX);
@@ -122,7 +122,7 @@ static enum kl_rc add_match(void *ctx, const struct kl_blob_item *item, struct k
     bool own;
     bool fits = matches(s->pattern, item->path, &steps);
     if (steps == 0) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "'%.200s' has too many stars to find files by", s->pattern);
+        return kl_fail(err, KL_E_INVALID_INPUT, "pattern \"%.200s\" has too many wildcards", s->pattern);
     }
     if (!fits || !kl_data_file_name(kl_slice_str(item->path), &named) || named.format != s->file->format) {
         return KL_OK;
@@ -147,7 +147,7 @@ static enum kl_rc find_all(struct search *s, struct kl_blob *b, struct kl_err *e
     KL_TRY(kl_blob_list(b, prefix, &visitor, &s->run->ctx.until, err));
     if (s->list->n == before) {
         return kl_fail(
-            err, KL_E_NOT_FOUND, "no file in storage '%s' is like '%.200s'", s->file->storage.ptr, s->pattern);
+            err, KL_E_NOT_FOUND, "no file in storage \"%s\" matches \"%.200s\"", s->file->storage.ptr, s->pattern);
     }
     qsort(s->list->all + before, s->list->n - before, sizeof(*s->list->all), by_path);
     return KL_OK;
@@ -169,17 +169,18 @@ static enum kl_rc fetch_file(
         list->copied += bytes;
         bool full =
             statvfs(r->e->o.temp_dir, &fs) == 0 && fs.f_bavail * fs.f_frsize < bytes + fs.f_blocks * fs.f_frsize / 10;
-        KL_TRY(!full && list->copied <= r->e->o.cache_dir_bytes
-                   ? KL_OK
-                   : kl_fail(err, KL_E_TOO_LARGE,
-                         "the files have to be copied to the server, which has no room for them: %s",
-                         full ? "its disk is nearly full" : "storage.cache_bytes is less than they are"));
+        if (full || list->copied > r->e->o.cache_dir_bytes) {
+            return kl_fail(err, KL_E_TOO_LARGE, "not enough space to copy the files to the server: %s",
+                full ? "the disk is nearly full" : "their size exceeds storage.cache_bytes");
+        }
         return kl_blob_get_file(b, f->path, NULL, f->name, &r->ctx.until, err);
     }
     KL_TRY(rc);
     snprintf(target, sizeof(target), "/proc/self/fd/%d", f->fd);
-    return symlink(target, f->name) == 0 ? KL_OK
-                                         : kl_fail(err, KL_E_IO, "a file cannot be opened: %s", strerror(errno));
+    if (symlink(target, f->name) != 0) {
+        return kl_fail(err, KL_E_IO, "could not open a data file: %s", strerror(errno));
+    }
+    return KL_OK;
 }
 
 static enum kl_rc add_from(struct search *s, struct kl_blob *b, const char *folder, struct kl_err *err) {

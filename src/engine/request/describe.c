@@ -14,7 +14,7 @@
 static const char any_text[] = "1", any_moment[] = "2000-01-01";
 
 static enum kl_rc fail_memory(struct kl_err *err) {
-    return kl_fail(err, KL_E_TOO_LARGE, "the request is larger than its memory");
+    return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
 }
 
 /* ---- parameters ---- */
@@ -80,7 +80,7 @@ enum kl_rc kl__describe_prepare(struct kl__run *r, struct kl_plan_cache *cache) 
     struct kl_description *d = r->x->describe;
     size_t n = KL_MAX(d->n_params, kl_sql_count_params(r->x->parts[0].sql));
     if (n > UINT16_MAX) {
-        return kl_fail(r->err, KL_E_INVALID_PARAMETER, "a statement has at most %d parameters", UINT16_MAX);
+        return kl_fail(r->err, KL_E_INVALID_PARAMETER, "a statement can have at most %d parameters", UINT16_MAX);
     }
     struct kl_exec_part *part = KL_ARENA_NEW(r->x->arena, struct kl_exec_part);
     struct kl_type *types = KL_ARENA_ARRAY(r->x->arena, struct kl_type, n + 1);

@@ -15,7 +15,7 @@ static bool ask_others(struct kl__run *r, void (*step)(struct kl__run *r)) {
     r->task.run = run_step;
     enum kl_rc rc = kl_pool_post(r->e->asking->lists, &r->task);
     if (rc != KL_OK) {
-        r->rc = kl_fail(r->err, rc, "too many requests wait for the other servers, try again");
+        r->rc = kl_fail(r->err, rc, "too many requests are waiting for other nodes; try again");
     }
     return rc == KL_OK;
 }
@@ -75,7 +75,7 @@ void kl__run_with_others(struct kl__run *r, void (*next)(struct kl__run *r)) {
     } else {
         enum kl_rc rc = kl__run_to_pool(r, wait_for_relay);
         if (rc != KL_OK) {
-            r->rc = kl_fail(r->err, rc, "the server is overloaded, try again");
+            r->rc = kl_fail(r->err, rc, "the server is overloaded; try again");
             next(r);
         }
     }

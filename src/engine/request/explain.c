@@ -72,7 +72,7 @@ static enum kl_rc count_policies(
     struct kl_val *row = KL_ARENA_ARRAY(ev->arena, struct kl_val, t->n_cols + 2 + (c->select ? c->select->n_slots : 0));
     struct kl_source *source;
     if (slots == NULL || row == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the query is larger than its memory");
+        return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
     }
     for (size_t i = 0; i < t->n_cols; i++) {
         slots[i] = (int16_t)i;
@@ -150,10 +150,9 @@ static enum kl_rc explain_policies(
         }
     }
     if (out->len == before) {
-        kl_buf_puts(
-            out, kl_auth_passes_policies(r->ctx.session)
-                     ? "\nPolicies: this role passes by them. Try EXECUTE AS USER 'name' (EXPLAIN (POLICIES) ..)"
-                     : "\nPolicies: no table of this statement has row-level security");
+        kl_buf_puts(out, kl_auth_passes_policies(r->ctx.session)
+                             ? "\nPolicies: this role bypasses them. Try EXECUTE AS USER 'name' (EXPLAIN (POLICIES) ..)"
+                             : "\nPolicies: no table of this statement has row-level security");
     }
     return KL_OK;
 }
@@ -222,7 +221,8 @@ enum kl_rc kl__explain_analyze(struct kl__run *r, const struct kl_bound *b, stru
     uint64_t files = 0;
     struct kl_buf text;
     if (b->explain == KL_EXPLAIN_POLICIES && r->writer != NULL) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "EXPLAIN (POLICIES) counts committed rows: run it outside a transaction");
+        return kl_fail(err, KL_E_UNSUPPORTED,
+            "EXPLAIN (POLICIES) cannot run inside a transaction, because it counts committed rows");
     }
     int64_t start = kl_clock_mono_ns();
     kl_map_init(&scanned.files);

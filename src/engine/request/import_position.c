@@ -23,7 +23,7 @@ static enum kl_rc read_place(struct kl__import_position *p, struct kl_slice rec,
         return KL_OK;
     }
     if (!kl_slice_eq(asked, kl_slice((const char *)p->asked, KL__DIGEST_BYTES))) {
-        return kl_fail(err, KL_E_KEY_REUSED, "This Idempotency-Key was used for another request");
+        return kl_fail(err, KL_E_KEY_REUSED, "this Idempotency-Key was used for another request");
     }
     kl_reader_init(&v, answer);
     p->end = kl_read_varint(&v);
@@ -34,7 +34,7 @@ static enum kl_rc read_place(struct kl__import_position *p, struct kl_slice rec,
         kl_autofree char *why = kl_xprintf("%.*s", KL_FMT(text));
         kl__left_outs_add(&p->left_out, row, line, why);
     }
-    return v.failed ? kl_fail(err, KL_E_CORRUPT, "the record of the import is damaged") : KL_OK;
+    return v.failed ? kl_fail(err, KL_E_CORRUPT, "the progress record of the import is corrupt") : KL_OK;
 }
 
 enum kl_rc kl__import_position_read(struct kl__import_position *p, struct kl__run *r, struct kl_err *err) {
@@ -47,7 +47,7 @@ enum kl_rc kl__import_position_read(struct kl__import_position *p, struct kl__ru
     }
     if (t->type == KL_TABLE_STREAM) {
         return kl_fail(err, KL_E_UNSUPPORTED,
-            "COPY into a STREAM table has no Idempotency-Key: its rows are in memory, and go with the server");
+            "COPY into a STREAM table cannot use an Idempotency-Key, because its rows are stored only in memory");
     }
     if (!kl__once_digest(r->x, p->asked) || !kl__once_name(r->x, (uint8_t *)name)) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
@@ -82,9 +82,11 @@ static enum kl_rc check_place(const struct kl__import_position *p, uint64_t was_
     uint64_t end = now.end;
     kl__import_position_deinit(&now);
     KL_TRY(rc);
-    return end == was_end ? KL_OK
-                          : kl_fail(err, KL_E_OVERLOADED,
-                                "another request with this Idempotency-Key is at the same import: try again later");
+    if (end != was_end) {
+        return kl_fail(err, KL_E_OVERLOADED,
+            "another request with this Idempotency-Key is running the same import; try again later");
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl__import_position_move(const struct kl__import_position *p, uint64_t was_end, struct kl__writer *w,

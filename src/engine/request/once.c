@@ -37,7 +37,7 @@
  * writes. */
 #define ROWS_MAX (64 * ANSWER_MAX)
 #define SWEEP_AT_ONCE 512
-#define REUSED "This Idempotency-Key was used for another request"
+#define REUSED "this Idempotency-Key was used for another request"
 
 struct record {
     struct kl_key key;
@@ -202,11 +202,13 @@ static enum kl_rc check_statements(const struct kl__run *r) {
     for (size_t i = 0; i < r->n; i++) {
         const struct kl__stmt *s = &r->stmts[i];
         if (s->is_bound && s->bound.plan->kind == KL_PLAN_BEGIN) {
-            return kl_fail(r->err, KL_E_INVALID_INPUT,
-                "A request with an Idempotency-Key is one transaction: leave out BEGIN and COMMIT");
+            kl_fail(r->err, KL_E_INVALID_INPUT,
+                "a request with an Idempotency-Key is one transaction and cannot contain BEGIN");
+            kl_err_hint(r->err, "Omit BEGIN and COMMIT.");
+            return KL_E_INVALID_INPUT;
         }
         if (!kl_slice_eq(s->session.user, r->stmts[0].session.user)) {
-            return kl_fail(r->err, KL_E_INVALID_INPUT, "A request with an Idempotency-Key can run as one user only");
+            return kl_fail(r->err, KL_E_INVALID_INPUT, "a request with an Idempotency-Key can run as only one user");
         }
     }
     return KL_OK;
@@ -245,10 +247,11 @@ static enum kl_rc look_first(struct kl__run *r, struct kl_slice user) {
 enum kl_rc kl__once_begin_commit(struct kl__run *r) { return look_first(r, r->x->session.user); }
 
 static enum kl_rc check_commit(const struct kl__run *r) {
-    return r->n == 1 && r->stmts[0].bound.plan->kind == KL_PLAN_COMMIT
-               ? KL_OK
-               : kl_fail(r->err, KL_E_INVALID_INPUT,
-                     "In an open transaction, a request with an Idempotency-Key has one statement: COMMIT");
+    if (r->n != 1 || r->stmts[0].bound.plan->kind != KL_PLAN_COMMIT) {
+        return kl_fail(r->err, KL_E_INVALID_INPUT,
+            "in an open transaction, a request with an Idempotency-Key must contain only COMMIT");
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl__once_begin(struct kl__run *r) {
@@ -284,9 +287,10 @@ enum kl_rc kl__once_keep(struct kl__run *r, const struct kl__answers *a, const s
     }
     struct kl_slice answer = r->x->answered(r->x);
     if (!fits || answer.len > ANSWER_MAX) {
-        return kl_fail(err, KL_E_TOO_LARGE,
-            "The answer to a request with an Idempotency-Key is kept, and may have %zu bytes: return fewer rows",
+        kl_fail(err, KL_E_TOO_LARGE, "the response to a request with an Idempotency-Key exceeds the limit of %zu bytes",
             ANSWER_MAX);
+        kl_err_hint(err, "The response is stored for retries. Return fewer rows.");
+        return KL_E_TOO_LARGE;
     }
     put_record(r, &r->once->answer, answer, change);
     if (r->once->has_claim) {
@@ -403,6 +407,6 @@ static enum kl_rc sweep_user(void *ctx, const struct kl_scope *scope, struct kl_
 void kl__once_sweep(struct kl_engine *e) {
     struct old_keys *o = kl_xcalloc(1, sizeof(*o));
     o->engine = e;
-    kl__sweep_records(e, KL_ANSWERS_ID, "old answers", sweep_user, o);
+    kl__sweep_records(e, KL_ANSWERS_ID, "expired idempotency records", sweep_user, o);
     free(o);
 }

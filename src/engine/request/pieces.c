@@ -28,7 +28,7 @@ static void gather(struct kl_sink *s, uint64_t row_count, struct kl_slice messag
 enum kl_rc kl__pieces_begin(struct kl__run *r) {
     struct kl__gathering *g = KL_ARENA_NEW(r->x->arena, struct kl__gathering);
     if (g == NULL) {
-        return kl_fail(r->err, KL_E_TOO_LARGE, "the request is larger than its memory");
+        return kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
     if (r->e->follows) {
         return kl__fail_not_leader(r->e, r->err);

@@ -353,7 +353,7 @@ static enum kl_rc duck_open(
     const struct kl_plan_scan *ps = &d->b->plan->duck->scans[n];
     int16_t *slots = KL_ARENA_ARRAY(d->arena, int16_t, n_needed + 1);
     if (slots == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the query is larger than its memory");
+        return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
     }
     for (size_t i = 0; i < n_needed; i++) {
         slots[i] = ps->slots[needed[i]];
@@ -473,7 +473,7 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
     }
     struct kl_duck_scan *scans = KL_ARENA_ARRAY(&w->scratch, struct kl_duck_scan, d->direct.n_scans + 1);
     if (scans == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the query is larger than its memory");
+        return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
     }
     for (size_t i = 0; i < d->direct.n_scans; i++) {
         scans[i] = i < p->n_scans ? (struct kl_duck_scan){.cols = p->scans[i].cols, .n_cols = p->scans[i].n_slots}
@@ -509,9 +509,10 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
     if (d->files != NULL) {
         return kl__data_files_explain(d->files, rc, err);
     }
-    return direct && rc == KL_E_IO
-               ? kl_fail(err, KL_E_CORRUPT, "an archived file cannot be read; STORAGE CHECK says which")
-               : rc;
+    if (direct && rc == KL_E_IO) {
+        return kl_fail(err, KL_E_CORRUPT, "could not read an archived file; STORAGE CHECK shows which one");
+    }
+    return rc;
 }
 
 /* Takes the statement's snapshot, and runs the DuckDB query at it with the row limit and the policy filters applied. */

@@ -119,7 +119,7 @@ static enum kl_rc take_file(struct rewrite *w, const struct kl__partition *p, co
     *ret = kl_arena_printf(w->in->arena, "%s", path);
     if (f == NULL || *ret == NULL) {
         kl__segment_file_done(p->engine, path);
-        return kl_fail(err, KL_E_TOO_LARGE, "the query is larger than its memory");
+        return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
     }
     *f = (struct kl__direct_file){w->d->files, *ret};
     w->d->files = f;
@@ -138,7 +138,7 @@ static enum kl_rc put_files(struct rewrite *w, const struct kl__partition *p, co
     const char *dead, struct kl_buf *out, struct kl_err *err) {
     const char **files = KL_ARENA_ARRAY(w->in->arena, const char *, n + 1);
     if (files == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the query is larger than its memory");
+        return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
     }
     for (size_t i = 0; i < n; i++) {
         KL_TRY(take_file(w, p, &list[i], &files[i], err));
@@ -221,7 +221,7 @@ static enum kl_rc replace_scan(struct rewrite *w, size_t n, struct kl_err *err) 
     w->relation[n] = kl_arena_dup(w->in->arena, kl_buf_view(&text));
     w->any = true;
     if (rc == KL_OK && (text.failed || w->relation[n].ptr == NULL)) {
-        rc = kl_fail(err, KL_E_TOO_LARGE, "the query is larger than its memory");
+        rc = kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
     }
     kl_buf_deinit(&text);
     return rc;
@@ -280,5 +280,5 @@ enum kl_rc kl__direct(const struct kl__direct_input *in, struct kl__direct *ret,
     ret->plan_id = XXH3_64bits_withSeed(&in->plan->id, sizeof(in->plan->id), w.hash) | 1;
     bool ok = !text.failed && ret->sql.ptr != NULL;
     kl_buf_deinit(&text);
-    return ok ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "the query is larger than its memory");
+    return ok ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
 }

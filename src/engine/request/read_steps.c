@@ -199,7 +199,7 @@ enum kl_rc kl__read_steps(struct kl__run *r, const struct kl__steps_read *in, st
 static enum kl_rc stand_in_begin(struct kl_sink *sink, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl__stand_in *s = KL_CONTAINER_OF(sink, struct kl__stand_in, sink);
     if (n != s->native->n_output) {
-        return kl_fail(err, KL_E_INTERNAL, "the executors do not agree on the columns of a query");
+        return kl_fail(err, KL_E_INTERNAL, "the executors disagree on the columns of the query");
     }
     for (size_t i = 0; i < n && s->row == NULL; i++) {
         s->row = cols[i].type.id != s->native->cols[i].type.id ? kl_xcalloc(n, sizeof(*s->row)) : NULL;

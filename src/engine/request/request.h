@@ -131,7 +131,7 @@ void kl_engine_exec(struct kl_engine_loop *l, struct kl_exec *x);
 void kl_engine_command_tag(const struct kl_exec *x, uint64_t row_count, struct kl_buf *out);
 /* Sets and returns the error for a request whose read barrier (kl_cluster_when_read) has failed. */
 enum kl_rc kl_engine_not_fresh(struct kl_engine *e, bool passed_on, struct kl_err *err);
-#define KL_TRANSACTION_LOST "The transaction is lost with the server that had it: begin it again"
+#define KL_TRANSACTION_LOST "the transaction was lost with the node that was running it; retry the transaction"
 /* Returns false if the SQL text certainly contains no statement that commits an open transaction. */
 bool kl_engine_may_commit(struct kl_slice sql);
 /* Releases the topic messages in x->deliveries for immediate redelivery, because the response did not reach the client.

@@ -127,13 +127,14 @@ void kl__run_fail(struct kl__run *r, enum kl_rc rc) {
     if (rc == KL_E_NOT_LEADER && has_changed_something(r)) {
         /* KL_E_NOT_LEADER would cause the whole request to be sent again. */
         rc = kl_fail(r->err, KL_E_COMMIT_UNKNOWN,
-            "The cluster's leader changed: the statements before this one were done, this one and the rest were not");
+            "the cluster's leader changed: the statements before this one were executed, but this one and the rest "
+            "were not");
     }
     if (rc == KL_E_STALE_PLAN) {
-        rc = kl_fail(r->err, KL_E_CONFLICT, "the schema of the table keeps changing, try again");
+        rc = kl_fail(r->err, KL_E_CONFLICT, "the schema of the table keeps changing; try again");
     }
     if (r->err->msg[0] == '\0') {
-        kl_fail(r->err, rc, "%s", rc == KL_E_OVERLOADED ? "the server is overloaded, try again" : kl_rc_name(rc));
+        kl_fail(r->err, rc, "%s", rc == KL_E_OVERLOADED ? "the server is overloaded; try again" : kl_rc_name(rc));
     }
     if (r->stmts[r->n - 1].number > 1 && r->x->session.connection == NULL) {
         kl_err_prefix(r->err, "Statement %zu failed", s->number);

@@ -156,7 +156,8 @@ void kl__run_message(struct kl__run *r, uint64_t rows, const char *fmt, ...) KL_
 /* Initializes *ret for evaluating the expressions of b. Their results are allocated in the arena. */
 void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena *arena, struct kl_eval *ret);
 #define KL__ONE_REQUEST                                                                                                \
-    "Send BEGIN, its statements and COMMIT in one request, with ; between them, or set \"keep_transaction\" in each."
+    "Send BEGIN, the statements and COMMIT in one request, separated by semicolons, or set \"keep_transaction\" in "   \
+    "each request."
 /* Logs the statement that has just ended if it exceeded the slow statement threshold. Defined in slow_log.c. */
 void kl__slow_check(struct kl__run *r, const struct kl__stmt *s, enum kl_rc rc);
 

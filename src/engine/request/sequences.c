@@ -42,7 +42,7 @@ static enum kl_rc find_last(
     }
     kl_fail(
         err, KL_E_EXEC, "%s is not yet defined in this session", ref == NULL ? "lastval" : "currval of the sequence");
-    kl_err_hint(err, "Over HTTP a session is one request. INSERT .. RETURNING gives the id as well.");
+    kl_err_hint(err, "Over HTTP, a session lasts for one request. INSERT .. RETURNING also returns the ID.");
     return KL_E_EXEC;
 }
 
@@ -107,7 +107,7 @@ static enum kl_rc call(struct kl__run *r, const struct kl_cat *cat, struct kl_se
     const struct kl_column *column = kl_cat_sequence(cat, ns, c->name, &t);
     if (column == NULL) {
         kl_fail(err, KL_E_NOT_FOUND, "Table not found: there is no sequence %.*s.%.*s", KL_FMT(ns), KL_FMT(c->name));
-        kl_err_hint(err, "pg_get_serial_sequence('table', 'column') gives the name of one.");
+        kl_err_hint(err, "Use pg_get_serial_sequence('table', 'column') to get the name of a sequence.");
         return KL_E_NOT_FOUND;
     }
     const struct kl__counter_ref ref = {t, column, kl_table_scope(t, c->session->user, r->e->user_shards)};
@@ -169,7 +169,7 @@ static void post_next(struct storing *x) {
 void kl__run_store_counters(struct kl__run *r) {
     struct storing *x = KL_ARENA_NEW(r->x->arena, struct storing);
     if (x == NULL) {
-        kl__run_end(r, kl_fail(r->err, KL_E_TOO_LARGE, "the request is larger than its memory"));
+        kl__run_end(r, kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit"));
         return;
     }
     x->run = r;

@@ -22,8 +22,8 @@ void kl__slow_check(struct kl__run *r, const struct kl__stmt *s, enum kl_rc rc) 
         kl_sql_redact(s->text.text, TEXT_BYTES, &text);
         kl_log_warn(TARGET, "statement took %lld ms: user %.*s, rows %llu, request %.*s, %s%s: %.*s",
             (long long)took_ms, KL_FMT(session->user), (unsigned long long)(rc == KL_OK ? r->x->rows : 0),
-            KL_FMT(session->request_id), rc == KL_OK ? "ok" : kl_rc_name(rc),
-            gave_up ? ", gave up natively, then DuckDB" : "", KL_FMT(kl_buf_view(&text)));
+            KL_FMT(session->request_id), rc == KL_OK ? "ok" : kl_rc_name(rc), gave_up ? ", fell back to DuckDB" : "",
+            KL_FMT(kl_buf_view(&text)));
         kl_buf_deinit(&text);
     }
 }

@@ -23,7 +23,7 @@ static enum kl_rc close_stream(
     row->is_stale = false;
     enum kl_rc rc = row->is_missing ? KL_OK : kl__durable_apply(row->write, w, &row->read, err);
     row->is_stale = !row->is_missing && (rc == KL_E_DECLINED || (rc == KL_OK && row->write->repeated));
-    return row->is_missing || row->is_stale ? kl_fail(err, KL_E_UNCHANGED, "the stream stays open") : rc;
+    return row->is_missing || row->is_stale ? kl_fail(err, KL_E_UNCHANGED, "the stream was not closed") : rc;
 }
 
 /* ---- resolving the target row ---- */
@@ -78,26 +78,28 @@ static enum kl_rc find_target(
     struct kl_slice key = kl_slice_str(x->path + strlen(KL_DURABLE_INTO));
     struct kl_slice name = next_part(&key, '/'), column = next_part(&key, '/'), ns = next_part(&name, '.');
     if (ns.len == 0 || name.len == 0 || column.len == 0 || key.len == 0) {
-        return REFUSE(x, "A path below into/ is into/<namespace>.<table>/<column>/<primary key>");
+        return REFUSE(x, "a path under into/ must have the form into/<namespace>.<table>/<column>/<primary key>");
     }
     const struct kl_table *t = kl_cat_table(cat, ns, name);
     if (t == NULL || (kl_table_is_for_admins(t) && !kl_role_is_admin(x->session->role))) {
-        return REFUSE(x, "There is no table %.*s.%.*s for the stream to go into", KL_FMT(ns), KL_FMT(name));
+        return REFUSE(x, "the stream's target table %.*s.%.*s does not exist", KL_FMT(ns), KL_FMT(name));
     }
     if (!kl_table_is_stored(t) || t->n_pk != 1) {
-        return REFUSE(x, "A stream goes into a USER or SHARED table with a primary key of one column, which %s is not",
+        return REFUSE(x, "the stream's target %s is not a USER or SHARED table with a single-column primary key",
             t->qualified.ptr);
     }
     int at = kl_table_col(t, column);
     if (at < 0 || (size_t)at >= t->n_cols) {
-        return REFUSE(x, "The table %s has no column %.*s", t->qualified.ptr, KL_FMT(column));
+        return REFUSE(x, "table %s has no column \"%.*s\"", t->qualified.ptr, KL_FMT(column));
     }
     const struct kl_column *c = &t->cols[at];
     if (c->pk_pos != 0 || (c->type.id != KL_T_TEXT && c->type.id != KL_T_JSON && c->type.id != KL_T_BYTES)) {
-        return REFUSE(x, "A stream goes into a column of TEXT, JSON or BYTES beside the key, which %s is not", c->name);
+        return REFUSE(x,
+            "the stream's target column \"%s\" must have type TEXT, JSON or BYTES and must not be the primary key",
+            c->name);
     }
     if (kl_val_parse(t->cols[t->pk[0]].type, key, arena, &row->params[1], &x->err) != KL_OK) {
-        kl_err_prefix(&x->err, "The path does not end in a key of %s", t->qualified.ptr);
+        kl_err_prefix(&x->err, "the path does not end in a valid primary key of table %s", t->qualified.ptr);
         x->refusal = KL_DURABLE_INVALID;
         return KL_E_DECLINED;
     }
@@ -113,7 +115,7 @@ enum kl_rc kl_durable_row_find(
     *ret = (struct kl_durable_row){.rider.apply = close_stream, .write = x};
     KL_TRY(kl_agent_need(x->session, KL_AGENT_WRITE, "Writing to a stream", &x->err));
     if (x->source != NULL) {
-        return REFUSE(x, "A stream below into/ cannot be a fork");
+        return REFUSE(x, "a stream under into/ cannot be a fork");
     }
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     enum kl_rc rc = find_target(cat, x, arena, ret);
@@ -169,15 +171,16 @@ enum kl_rc kl_durable_row_fill(struct kl_engine *e, struct kl_durable_row *row, 
         return KL_OK;
     }
     if (!kl_utf8_valid(content) || memchr(content.ptr, '\0', content.len) != NULL) {
-        return REFUSE(x, "The stream is not text in UTF-8, which its column needs. It stays open");
+        return REFUSE(x, "the stream stays open because its target column requires UTF-8 text without NUL bytes");
     }
     if (row->column.type.id == KL_T_TEXT) {
         row->params[0] = kl_val_text(content);
         return KL_OK;
     }
-    return kl_val_parse(row->column.type, content, arena, &row->params[0], &x->err) == KL_OK
-               ? KL_OK
-               : REFUSE(x, "The stream is not JSON, which its column needs. It stays open");
+    if (kl_val_parse(row->column.type, content, arena, &row->params[0], &x->err) != KL_OK) {
+        return REFUSE(x, "the stream stays open because its target column requires valid JSON");
+    }
+    return KL_OK;
 }
 
 void kl_durable_row_committed(struct kl_engine *e, const struct kl_durable_row *row) {

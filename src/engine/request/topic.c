@@ -68,7 +68,7 @@ static enum kl_rc begin_lending(
     const struct kl_slice ns = kl_arena_dup(arena, p->ns), topic = kl_arena_dup(arena, p->name),
                           group = kl_arena_dup(arena, p->group);
     if (lent == NULL || places == NULL || ns.ptr == NULL || topic.ptr == NULL || group.ptr == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the request is larger than its memory");
+        return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
     *lent = (struct kl__lent){.next = r->x->lent,
         .ns = ns,
@@ -165,7 +165,7 @@ static enum kl_rc answer_ack(struct kl__run *r, const struct kl_topic_op *op, ui
     uint32_t first = all ? 0 : op->partition, n = all ? op->topic->options.partitions : 1;
     struct kl_topic_position *at = KL_ARENA_ARRAY(r->x->arena, struct kl_topic_position, n);
     if (at == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the request is larger than its memory");
+        return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
     for (uint32_t i = 0; i < n; i++) {
         enum kl_rc rc = kl_topic_position(r->e->topics, op->topic, first + i, op->group, &at[i], err);
@@ -270,7 +270,7 @@ static void move_in_pool(struct kl__run *r) {
 static enum kl_rc post_commit(struct kl__run *r, const struct kl_plan *plan) {
     struct kl__topic_stmt *x = KL_ARENA_NEW(r->x->arena, struct kl__topic_stmt);
     if (x == NULL) {
-        return kl_fail(r->err, KL_E_TOO_LARGE, "the request is larger than its memory");
+        return kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
     x->run = r;
     KL_TRY(kl__topic_find(kl__run_catalog(r), plan->topic->ns, plan->topic->name, &x->topic, r->err));

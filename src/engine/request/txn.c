@@ -318,7 +318,7 @@ static void fail_here(struct kl__run *r, enum kl_rc rc) {
 }
 
 static void fail_without_memory(struct kl__run *r) {
-    fail_here(r, kl_fail(r->err, KL_E_TOO_LARGE, "the request is larger than its memory"));
+    fail_here(r, kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit"));
 }
 
 /* Audits the statements, registers the transaction, and starts its first stage. `at` is the index of the statement that

@@ -18,12 +18,13 @@ static enum kl_rc check_table(const struct kl__txn *x, const struct kl_table *t,
     }
     if (x->run->once != NULL && t->type == KL_TABLE_STREAM) {
         return kl_fail(err, KL_E_UNSUPPORTED,
-            "A request for a STREAM table has no Idempotency-Key: its rows are in memory, and go with the server");
+            "a request for a STREAM table cannot use an Idempotency-Key, because the rows are stored only in memory");
     }
     bool stream = t->type == KL_TABLE_STREAM;
     kl_fail(err, KL_E_EXEC, "%s tables are not supported inside explicit transactions", stream ? "stream" : "system");
     if (stream) {
-        kl_err_hint(err, "Its rows are in memory, and cannot be taken back: use it before BEGIN or after COMMIT.");
+        kl_err_hint(err, "Rows of STREAM tables are stored in memory and cannot be rolled back. Use the table before "
+                         "BEGIN or after COMMIT.");
     }
     return KL_E_EXEC;
 }
@@ -36,7 +37,7 @@ static enum kl_rc count_table(struct kl__txn *x, uint32_t id, struct kl_err *err
     }
     struct kl__txn_table *t = KL_ARENA_NEW(x->run->x->arena, struct kl__txn_table);
     if (t == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the request is larger than its memory");
+        return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
     *t = (struct kl__txn_table){id, x->tables};
     x->tables = t;
@@ -114,7 +115,7 @@ static enum kl_rc check_undo(struct kl__txn *x, struct kl_err *err) {
     const struct kl__run *r = x->run;
     if (!x->implicit || x->to - x->from > 1 || r->open != NULL) {
         kl_fail(err, KL_E_EXEC, "UNDO is not allowed in a transaction");
-        kl_err_hint(err, "It is a transaction of its own: send it alone. SHOW CHANGE shows what it would take back.");
+        kl_err_hint(err, "UNDO runs as its own transaction, so send it alone. SHOW CHANGE shows what it would revert.");
         return KL_E_EXEC;
     }
     x->writes = true;
@@ -130,7 +131,7 @@ static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, s
     }
     if (p->kind == KL_PLAN_BEGIN) {
         kl_fail(err, KL_E_EXEC, "there is already a transaction in progress");
-        kl_err_hint(err, "End it with COMMIT or ROLLBACK first. A part that can be taken back begins with SAVEPOINT.");
+        kl_err_hint(err, "End it with COMMIT or ROLLBACK first. Use SAVEPOINT to roll back part of a transaction.");
         return KL_E_EXEC;
     }
     if (p->kind == KL_PLAN_UNDO || p->kind == KL_PLAN_SHOW_CHANGE) {
@@ -156,7 +157,7 @@ static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, s
     if (p->kind == KL_PLAN_CONSUME || p->kind == KL_PLAN_NACK) {
         kl_fail(
             err, KL_E_EXEC, "%s is not allowed inside a transaction", p->kind == KL_PLAN_CONSUME ? "CONSUME" : "NACK");
-        kl_err_hint(err, "Take messages before BEGIN, and acknowledge them inside.");
+        kl_err_hint(err, "Consume messages before BEGIN, and acknowledge them inside the transaction.");
         return KL_E_EXEC;
     }
     if (!dml && p->kind != KL_PLAN_SELECT && p->kind != KL_PLAN_DUCK && p->kind != KL_PLAN_USE &&
@@ -166,10 +167,13 @@ static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, s
             kl_fail(err, KL_E_EXEC,
                 could ? "%s is not allowed in this transaction" : "%s is not allowed in a transaction",
                 kl_plan_kind_name(p->kind));
-            kl_err_hint(err, !could ? "Send it before BEGIN or after COMMIT: it cannot be taken back."
-                             : x->run->once != NULL
-                                 ? "Send it without an Idempotency-Key: a request that has one changes no definitions."
-                                 : "One that is READ ONLY, or has no BEGIN and COMMIT, changes no definitions.");
+            if (!could) {
+                kl_err_hint(err, "It cannot be rolled back. Send it before BEGIN or after COMMIT.");
+            } else if (x->run->once != NULL) {
+                kl_err_hint(err, "A request with an Idempotency-Key cannot contain DDL. Send it without the key.");
+            } else {
+                kl_err_hint(err, "A transaction that is READ ONLY, or has no BEGIN and COMMIT, cannot contain DDL.");
+            }
             return KL_E_EXEC;
         }
         kl_fail(err, KL_E_EXEC, "%s is not allowed in a transaction", kl_plan_kind_name(p->kind));

@@ -5,14 +5,20 @@
 /* Rejects a request that forms a transaction of its own, and therefore cannot take part in an open transaction. */
 static enum kl_rc check_request(const struct kl__run *r) {
     const struct kl_exec *x = r->x;
-    const char *what = x->transaction                                      ? "\"transaction\": true"
-                       : x->once_key.len > 0 && x->transaction_id.len == 0 ? "an Idempotency-Key"
-                       : x->brings_files                                   ? "files"
-                       : x->feed != NULL                                   ? "rows of a COPY"
-                                                                           : NULL;
-    return what == NULL ? KL_OK
-                        : kl_fail(r->err, KL_E_INVALID_INPUT,
-                              "a request with %s is a transaction of its own, and takes part in no other", what);
+    const char *feature;
+    if (x->transaction) {
+        feature = "\"transaction\": true";
+    } else if (x->once_key.len > 0 && x->transaction_id.len == 0) {
+        feature = "an Idempotency-Key";
+    } else if (x->brings_files) {
+        feature = "files";
+    } else if (x->feed != NULL) {
+        feature = "COPY data";
+    } else {
+        return KL_OK;
+    }
+    return kl_fail(r->err, KL_E_INVALID_INPUT,
+        "a request with %s is a transaction of its own and cannot be part of another", feature);
 }
 
 static bool is_word_char(char c) { return c == '_' || (c >= '0' && c <= '9') || ((c | 32) >= 'a' && (c | 32) <= 'z'); }
@@ -42,7 +48,7 @@ static enum kl_rc explain_missing(const struct kl__run *r) {
         may_be_done = may_be_done || kl_engine_may_commit(x->parts[i].sql);
     }
     if (r->e->follows) {
-        return kl_fail(r->err, KL_E_NOT_LEADER, "This server does not lead the cluster");
+        return kl_fail(r->err, KL_E_NOT_LEADER, "this node is not the cluster's leader");
     }
     if (may_be_done || !kl__open_began_elsewhere(r->e, x->transaction_id)) {
         return KL_E_NOT_FOUND;

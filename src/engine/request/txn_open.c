@@ -11,8 +11,8 @@
 #include "engine/request/txn.h"
 #include "engine/txn/open.h"
 
-static const char lost[] =
-    "could not serialize access: others have changed what the transaction rests on; begin it again";
+static const char lost[] = "could not serialize access: another transaction has changed data that this transaction "
+                           "depends on; retry the transaction";
 
 /* ---- BEGIN ---- */
 
@@ -26,7 +26,7 @@ void kl__open_start(struct kl__run *r) {
     }
     if (r->rc == KL_OK && x->transaction_id.ptr == NULL) {
         kl__run_end_open(r);
-        r->rc = kl_fail(r->err, KL_E_TOO_LARGE, "the request is larger than its memory");
+        r->rc = kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
     kl__run_resume(r);
 }
@@ -146,7 +146,7 @@ static enum kl_rc start_in_pool(struct kl__run *r) {
     size_t n = KL_MAX(r->stmts[r->i].n_steps, 1u);
     struct kl__txn *x = kl__txn_new(r, r->i, r->i + n);
     if (x == NULL) {
-        return kl_fail(r->err, KL_E_TOO_LARGE, "the request is larger than its memory");
+        return kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
     memcpy(x->id, r->open->id, sizeof(x->id));
     x->implicit = true;
@@ -166,9 +166,10 @@ static enum kl_rc start_in_pool(struct kl__run *r) {
 void kl__open_committed(struct kl__run *r) {
     r->rc = explain_lost(r->rc, r->err);
     if (r->rc == KL_E_OVERLOADED) { /* The transaction has ended, so the client cannot retry only the COMMIT. */
-        r->rc = kl_fail(r->err, KL_E_CONFLICT, "the server is too busy to commit the transaction; begin it again");
+        r->rc =
+            kl_fail(r->err, KL_E_CONFLICT, "the server is too busy to commit the transaction; retry the transaction");
     } else if (r->rc == KL_E_NOT_LEADER || (r->once != NULL && r->rc != KL_E_CONFLICT && kl_rc_retryable(r->rc))) {
-        kl_err_prefix(r->err, "the transaction was not committed, begin it again");
+        kl_err_prefix(r->err, "the transaction was not committed and must be retried");
         r->rc = r->err->rc = KL_E_CONFLICT;
     }
     r->txn->ws = NULL;
@@ -181,7 +182,7 @@ void kl__open_commit(struct kl__run *r) {
     memcpy(id, t->id, sizeof(id));
     if (t->state == KL__OPEN_FAILED) {
         kl__run_end_open(r);
-        r->rc = kl_fail(r->err, KL_E_EXEC, "the transaction had failed: it is rolled back, and nothing was committed");
+        r->rc = kl_fail(r->err, KL_E_EXEC, "the transaction had failed and was rolled back; nothing was committed");
         kl__run_resume(r);
         return;
     }
@@ -259,7 +260,8 @@ void kl__open_run(struct kl__run *r) {
     } else if (p->kind == KL_PLAN_ROLLBACK_TO) {
         roll_back_to(r, p);
     } else if (r->open->state == KL__OPEN_FAILED) {
-        r->rc = kl_fail(r->err, KL_E_EXEC, "the transaction has failed: it takes ROLLBACK, or ROLLBACK TO a savepoint");
+        r->rc = kl_fail(
+            r->err, KL_E_EXEC, "the transaction has failed and accepts only ROLLBACK or ROLLBACK TO a savepoint");
         kl__run_resume(r);
     } else if (p->kind == KL_PLAN_SAVEPOINT || p->kind == KL_PLAN_RELEASE) {
         change_savepoint(r, p);

@@ -253,7 +253,7 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
         x->entry.bytes = w != NULL ? bytes_written(x) - before : 0;
         /* UNDO is exempt, because it must be able to revert any commit. Its workspace still limits its memory. */
         if (x->entry.bytes > MAX_BYTES && s->bound.plan->kind != KL_PLAN_UNDO) {
-            return kl_fail(err, KL_E_TOO_LARGE, "Transaction '%s' exceeded buffer limit of %zu bytes and was aborted",
+            return kl_fail(err, KL_E_TOO_LARGE, "transaction \"%s\" exceeded buffer limit of %zu bytes and was aborted",
                 x->id, MAX_BYTES);
         }
     }

@@ -44,9 +44,10 @@ enum kl_rc kl__write_query(struct kl__run *r, struct kl__write *x, struct kl__wo
     const struct kl_plan *p = x->bound->plan;
     if (p->kind == KL_PLAN_INSERT && x->given->n_cols != p->insert->n_targets) {
         /* with SELECT * over data files, the number of columns is known only now */
-        kl_fail(err, KL_E_INVALID_SQL, "the query has %zu columns for %zu of table %s", x->given->n_cols,
-            p->insert->n_targets, p->table->qualified.ptr);
-        kl_err_hint(err, "name them: INSERT INTO %s (a, b) SELECT x, y FROM ..", p->table->qualified.ptr);
+        kl_fail(err, KL_E_INVALID_SQL, "the query returns %zu columns, but INSERT expects %zu for table %s",
+            x->given->n_cols, p->insert->n_targets, p->table->qualified.ptr);
+        kl_err_hint(err, "List the columns explicitly, as in INSERT INTO %s (a, b) SELECT x, y FROM ...",
+            p->table->qualified.ptr);
         return KL_E_INVALID_SQL;
     }
     return check_stored_seqs(q.plan, x->given, err);
@@ -124,7 +125,7 @@ enum kl_rc kl__write_beside(struct kl__run *r, struct kl__workspace *ws, struct 
     const struct kl_scope scope = kl_table_scope(x->bound->plan->table, user, r->e->user_shards);
     enum kl_rc rc = kl__dml_run(x, w, kl__writer_shard(w, scope.shard), err);
     kl__workspace_leave(ws);
-    return rc != KL_E_CONFLICT ? rc : kl_fail(err, KL_E_INTERNAL, "a row changed at a snapshot");
+    return rc != KL_E_CONFLICT ? rc : kl_fail(err, KL_E_INTERNAL, "a row changed within a snapshot");
 }
 
 static enum kl_rc run_beside(struct kl__run *r, struct kl__workspace *ws, struct kl__worker *q, struct kl_err *err) {
@@ -156,7 +157,7 @@ struct beside {
 static void start_beside(struct kl__run *r) {
     struct beside *b = KL_ARENA_NEW(r->x->arena, struct beside);
     if (b == NULL) {
-        r->rc = kl_fail(r->err, KL_E_TOO_LARGE, "the request is larger than its memory");
+        r->rc = kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
         kl__run_to_loop(r, end_write);
         return;
     }

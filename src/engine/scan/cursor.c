@@ -115,7 +115,7 @@ static int64_t seq_in_value(const struct kl__entries *x, struct kl_slice value) 
 }
 
 static enum kl_rc fail_damaged(const struct kl__entries *x, struct kl_err *err) {
-    return kl_fail(err, KL_E_CORRUPT, "an index entry of table %s is damaged", x->partition.table->qualified.ptr);
+    return kl_fail(err, KL_E_CORRUPT, "an index entry of table \"%s\" is corrupt", x->partition.table->qualified.ptr);
 }
 
 /* Appends the iterator's current entry to the read-ahead buffer. Only the key's length is set here, because c->keys may

@@ -182,10 +182,10 @@ static enum kl_rc download_file(struct kl_engine *e, const struct kl_segment *s,
     }
     rc = kl_cold_verify(s, part, err);
     if (rc != KL_OK) {
-        kl_err_prefix(err, "storage '%s'", s->storage_id);
+        kl_err_prefix(err, "storage \"%s\"", s->storage_id);
     } else if (kl_fault("copy.rename") ? (errno = EIO, true) : rename(part, path) != 0) {
         rc = kl_fail(
-            err, KL_E_IO, "a copy of a file of storage '%s' cannot take its name: %s", s->storage_id, strerror(errno));
+            err, KL_E_IO, "could not rename a cached file of storage \"%s\": %s", s->storage_id, strerror(errno));
     }
     if (rc != KL_OK) {
         unlink(part);
@@ -263,7 +263,7 @@ static enum kl_rc wait_for_other(
             return kl_fail(err, KL_E_CANCELLED, "cancelled");
         }
         if (until != NULL && until->deadline_ns > 0 && kl_clock_mono_ns() > until->deadline_ns) {
-            return kl_fail(err, KL_E_TIMEOUT, "the time for it is over while an archived file is fetched");
+            return kl_fail(err, KL_E_TIMEOUT, "timed out waiting for an archived file to be downloaded");
         }
         clock_gettime(CLOCK_MONOTONIC, &at);
         at.tv_nsec += LOOK_MS * 1000000;

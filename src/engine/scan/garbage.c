@@ -232,7 +232,7 @@ static enum kl_rc remove_claimed(struct sweep *s, const struct file *f, struct k
     }
     kl_pinned_release(&record);
     if (kl_store_failed(e->o.store)) { /* the outcome of the last commit is unknown, and it may reference the file */
-        return kl_fail(err, KL_E_IO, "the store takes no writes");
+        return kl_fail(err, KL_E_IO, "the database is read-only");
     }
     KL_TRY(kl_fault_check("garbage.remove", err));
     rc = kl__archive_open(e, f->storage_id, &o, err);
@@ -310,12 +310,12 @@ static enum kl_rc clear_garbage(
         seen = kl_store_seen_from(e->o.store) < listed;
     }
     if (rc == KL_OK && seen) {
-        rc = kl_fail(err, KL_E_TIMEOUT, "files that are no longer needed are still being read");
+        rc = kl_fail(err, KL_E_TIMEOUT, "obsolete files are still being read");
     }
     rc = rc == KL_OK && files != NULL ? kl__replicas_unread(e, index, patience_ms, err) : rc;
     rc = rc == KL_OK ? remove_files(&s, files, err) : rc;
     if (rc == KL_OK && s.left) {
-        rc = kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "another server has still to remove its files");
+        rc = kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "another node has not yet removed its obsolete files");
     }
     kl_arena_deinit(&arena);
     return rc;
@@ -330,7 +330,7 @@ void kl__garbage_sweep(struct kl_engine *e, int64_t patience_ms) {
     kl_err_clear(&err);
     enum kl_rc rc = clear_garbage(e, NULL, patience_ms, false, &err);
     if (rc != KL_OK && rc != KL_E_TIMEOUT && rc != KL_E_CLUSTER_UNAVAILABLE && !e->stopping) {
-        kl_log_warn(TARGET, "files that are no longer needed stay for now: %s", err.msg);
+        kl_log_warn(TARGET, "could not remove obsolete files: %s", err.msg);
     }
 }
 

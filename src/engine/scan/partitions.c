@@ -41,7 +41,7 @@ static enum kl_rc walk_shard(const struct walk *walk, uint16_t shard, struct kl_
         bool here;
         rc = kl_key_parse(kl_iter_key(it), &found, &at, &rest);
         if (rc != KL_OK) {
-            kl_fail(err, rc, "a key is damaged");
+            kl_fail(err, rc, "a key in the store is corrupt");
             break;
         }
         memcpy(user, found.user.ptr, found.user.len);

@@ -49,7 +49,7 @@ static enum kl_rc fetch_from(struct kl_engine *e, uint16_t node, struct kl__open
     KL_TRY(kl_peer_fetch(e->cluster, &(struct kl_peer_fetch){node, name, file, until, NULL}, err));
     enum kl_rc rc = f->bytes > 0 ? kl_cold_verify(&expected, file, err) : KL_OK;
     if (rc == KL_E_CORRUPT) {
-        kl_fail(err, rc, "file %s in storage '%s' of server %u is not what was written", f->path, f->storage_id, node);
+        kl_fail(err, rc, "file \"%s\" in storage \"%s\" on node %u is corrupt", f->path, f->storage_id, node);
     }
     rc = rc == KL_OK ? kl_blob_move_file(kl__archive_blob(s), f->path, file, until, err) : rc;
     unlink(file);
@@ -61,13 +61,13 @@ static enum kl_rc fetch_from(struct kl_engine *e, uint16_t node, struct kl__open
 static enum kl_rc fetch_from_any(struct kl_engine *e, struct kl__open_storage *s, const struct kl__stored_file *f,
     const struct kl_until *until, struct kl_err *err) {
     struct kl__peers p;
-    enum kl_rc rc = kl_fail(err, KL_E_NOT_FOUND, "no server has file %s of storage '%s'", f->path, f->storage_id);
+    enum kl_rc rc = kl_fail(err, KL_E_NOT_FOUND, "no node has file \"%s\" of storage \"%s\"", f->path, f->storage_id);
     kl__peers_look(e, &p);
     for (size_t i = 0; i < p.n; i++) {
         struct kl_err why;
         kl_err_clear(&why);
         enum kl_rc one = p.list[i].reachable ? fetch_from(e, p.list[i].node, s, f, until, &why)
-                                             : kl_fail(&why, KL_E_IO, "server %u does not answer", p.list[i].node);
+                                             : kl_fail(&why, KL_E_IO, "node %u is not responding", p.list[i].node);
         if (one == KL_OK) {
             kl_err_clear(err);
             return KL_OK;
@@ -75,8 +75,8 @@ static enum kl_rc fetch_from_any(struct kl_engine *e, struct kl__open_storage *s
         KL_TRY(kl_until_check(until, err));
         if (one != KL_E_NOT_FOUND && rc == KL_E_NOT_FOUND) {
             rc = kl_fail(err, one == KL_E_CORRUPT ? one : KL_E_OVERLOADED,
-                "This server lacks file %s of storage '%s', and cannot get it now: %s", f->path, f->storage_id,
-                why.msg);
+                "file \"%s\" of storage \"%s\" is missing on this node and could not be fetched: %s", f->path,
+                f->storage_id, why.msg);
         }
     }
     return rc;
@@ -156,15 +156,16 @@ enum kl_rc kl__replicas_make(
         return KL_OK;
     }
     name_file(kl__archive_id(s), path, name);
-    kl_fail(&why, KL_E_IO, "the others do not answer");
+    kl_fail(&why, KL_E_IO, "the other nodes are not responding");
     while (!offer_file(e, name, stop, &has, &why)) {
         if (e->follows) {
             return kl__fail_not_leader(e, err);
         }
         KL_TRY(kl_until_check(&until, err));
         if (e->stopping || kl_clock_mono_ns() >= deadline_ns) {
-            return kl_fail(err, KL_E_OVERLOADED, "A file of storage '%s' has not reached a majority of the servers: %s",
-                kl__archive_id(s), why.msg);
+            return kl_fail(err, KL_E_OVERLOADED,
+                "could not replicate a file of storage \"%s\" to a majority of the nodes: %s", kl__archive_id(s),
+                why.msg);
         }
         for (int64_t again_ns = kl__deadline_in(AGAIN_MS); kl__poll_again(e, again_ns);) {
         }
@@ -202,7 +203,7 @@ enum kl_rc kl__replicas_unread(struct kl_engine *e, uint64_t index, int64_t pati
         const struct kl__peer *m = &p.list[i];
         if (may_read(e, m) && (!m->present || ask_readers(e, m->node, index, patience_ms, &why) != KL_OK)) {
             return kl_fail(err, m->present && why.rc == KL_E_TIMEOUT ? KL_E_TIMEOUT : KL_E_CLUSTER_UNAVAILABLE,
-                "files that are no longer needed may still be read at server %u", m->node);
+                "obsolete files may still be in use on node %u", m->node);
         }
     }
     return KL_OK;
@@ -234,7 +235,7 @@ static enum kl_rc open_named(
     const char *slash = strchr(rest, '/');
     char id[ID_BYTES];
     if (slash == NULL || slash - rest >= ID_BYTES) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "\"%s\" is no file of a storage", rest);
+        return kl_fail(err, KL_E_INVALID_INPUT, "invalid storage file name \"%s\"", rest);
     }
     snprintf(id, sizeof(id), "%.*s", (int)(slash - rest), rest);
     *ret_path = slash + 1;
@@ -246,7 +247,7 @@ static enum kl_rc open_replica(void *ctx, const char *rest, int *ret_fd, struct 
     const char *path = NULL;
     KL_TRY(open_named(ctx, rest, &s, &path, err));
     enum kl_rc rc = kl__archive_is_folder(s) ? kl_blob_open_file(kl__archive_blob(s), path, ret_fd, err)
-                                             : kl_fail(err, KL_E_NOT_FOUND, "the storage is no folder");
+                                             : kl_fail(err, KL_E_NOT_FOUND, "the storage is not a directory");
     kl__archive_close(ctx, s);
     return rc;
 }
@@ -259,7 +260,7 @@ static enum kl_rc take_replica(
     const struct kl_until until = {.cancelled = &e->stopping};
     uint64_t bytes;
     if (!kl_store_is_writable(e->o.store)) {
-        return kl_fail(err, KL_E_DISK_FULL, "the disk of server %u is full", e->o.facts.node_id);
+        return kl_fail(err, KL_E_DISK_FULL, "the disk of node %u is full", e->o.facts.node_id);
     }
     KL_TRY(fetch_missing(e, from, s, &f, &until, err));
     return kl_blob_size(kl__archive_blob(s), path, &bytes, NULL, err);
@@ -292,7 +293,7 @@ static enum kl_rc answer_file(
     } else if (kl_slice_eq(question, KL_S("r"))) {
         rc = remove_replica(ctx, s, path, err);
     } else {
-        rc = kl_fail(err, KL_E_UNSUPPORTED, "the question is not known");
+        rc = kl_fail(err, KL_E_UNSUPPORTED, "unknown storage file request");
     }
     kl__archive_close(ctx, s);
     return rc;
@@ -310,7 +311,7 @@ static enum kl_rc answer_readers(
     int64_t patience_ms = KL_MAX((int64_t)KL_MIN(asked_ms, (uint64_t)READERS_MAX_MS), (int64_t)READERS_MIN_MS);
     int64_t deadline_ns = kl__deadline_in(patience_ms);
     if (r.failed) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "the question cannot be read");
+        return kl_fail(err, KL_E_INVALID_INPUT, "malformed request to wait for readers");
     }
     if (!kl_cluster_falls_behind(e->cluster)) {
         /* a node with a full disk starts no new reads and needs the space, so it skips this wait */
@@ -318,7 +319,7 @@ static enum kl_rc answer_readers(
     }
     for (uint64_t moment = kl_store_moment(e->o.store); kl_store_seen_from(e->o.store) < moment;) {
         if (!kl__poll_again(e, deadline_ns)) {
-            return kl_fail(err, KL_E_TIMEOUT, "an older moment is still being read");
+            return kl_fail(err, KL_E_TIMEOUT, "an older snapshot is still being read");
         }
     }
     return KL_OK;

@@ -13,7 +13,8 @@ struct kl__rows_chunk {
 
 static enum kl_rc too_large(struct kl_err *err) {
     return kl_fail(err, KL_E_TOO_LARGE,
-        "the statement's rows do not fit into memory (%zu MiB); work on fewer at a time", KL__ROWS_MAX_BYTES >> 20);
+        "the statement's rows exceed the memory limit of %zu MiB; process fewer rows at a time",
+        KL__ROWS_MAX_BYTES >> 20);
 }
 
 /* Implements the sink's begin callback by copying the column descriptions into the arena. */

@@ -30,12 +30,11 @@ enum kl_rc kl__fill_slots(const struct kl_table *t, const struct kl_row_view *v,
 }
 
 enum kl_rc kl__scan_corrupt(const struct kl_table *t, int64_t seq, struct kl_err *err) {
-    return kl_fail(err, KL_E_CORRUPT, "row %lld of table %s cannot be read: its bytes are damaged", (long long)seq,
-        t->qualified.ptr);
+    return kl_fail(err, KL_E_CORRUPT, "row %lld of table \"%s\" is corrupt", (long long)seq, t->qualified.ptr);
 }
 
 enum kl_rc kl__scan_no_memory(struct kl_err *err) {
-    return kl_fail(err, KL_E_TOO_LARGE, "the query is larger than its memory");
+    return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
 }
 
 /* ---- decoding stored rows ---- */
@@ -45,7 +44,7 @@ enum kl_rc kl__row_source_fill(
     struct kl__row_source *s = KL_CONTAINER_OF(source, struct kl__row_source, source);
     enum kl_rc rc = kl__fill_slots(s->table, &s->view, s->slots + from, to - from, s->arena, row + from);
     if (rc == KL_E_TYPE || rc == KL_E_INVALID_INPUT) {
-        return kl_fail(err, rc, "row %lld of table %s has a value that does not fit the type of its column",
+        return kl_fail(err, rc, "row %lld of table \"%s\" has a value that does not fit the type of its column",
             (long long)s->view.head.seq, s->table->qualified.ptr);
     }
     return rc == KL_E_CORRUPT ? kl__scan_corrupt(s->table, s->view.head.seq, err) : rc;

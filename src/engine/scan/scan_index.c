@@ -472,7 +472,8 @@ static enum kl_rc take_row(struct range_scan *s, struct kl__entry *entry, struct
         rc = entry->row.ptr ? kl__row_source_take(&s->base, entry->row, entry->seq, false, row, err) : KL_E_DECLINED;
     }
     if (rc == KL_E_NOT_FOUND) {
-        return kl_fail(err, KL_E_CORRUPT, "an index entry of table %s points nowhere", s->base.table->qualified.ptr);
+        return kl_fail(
+            err, KL_E_CORRUPT, "an index entry of table \"%s\" references a missing row", s->base.table->qualified.ptr);
     }
     bool is_seen = rc == KL_OK, is_watched = s->walked > STRETCH && s->decide_at != NEVER && s->own.path->sieve;
     rc = is_seen && is_watched ? test_sieve(s, row, err) : rc;

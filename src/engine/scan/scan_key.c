@@ -84,7 +84,7 @@ static enum kl_rc key_of(struct kl_table *t, const struct kl_scope *scope, const
 }
 
 static enum kl_rc damaged_entry(const struct kl_table *t, struct kl_err *err) {
-    return kl_fail(err, KL_E_CORRUPT, "primary key entry of table %s is damaged", t->qualified.ptr);
+    return kl_fail(err, KL_E_CORRUPT, "primary key entry of table \"%s\" is corrupt", t->qualified.ptr);
 }
 
 /* Returns true if the row s->seq was found in the cached partition. The cache is consulted only if the table may have

@@ -41,9 +41,10 @@ enum kl_rc kl__segment_of(const struct kl__partition *p, struct kl_iter *it, str
         return KL_OK;
     }
     if (rc == KL_E_CORRUPT) {
-        return kl_fail(err, rc, "the record of a segment of table %s is damaged", p->table->qualified.ptr);
+        return kl_fail(err, rc, "a segment record of table \"%s\" is corrupt", p->table->qualified.ptr);
     }
-    return kl_fail(err, rc, "the segments of table %s do not fit into the query's memory", p->table->qualified.ptr);
+    return kl_fail(
+        err, rc, "the segment records of table \"%s\" exceed the query's memory limit", p->table->qualified.ptr);
 }
 
 enum kl_rc kl__watermark(const struct kl__partition *p, int64_t *ret, struct kl_err *err) {
@@ -77,7 +78,7 @@ enum kl_rc kl__segments(
     }
     struct kl_segment *list = KL_ARENA_ARRAY(arena, struct kl_segment, n + 1);
     if (list == NULL) {
-        rc = kl_fail(err, KL_E_TOO_LARGE, "table %s has too many segments", p->table->qualified.ptr);
+        rc = kl_fail(err, KL_E_TOO_LARGE, "table \"%s\" has too many segments", p->table->qualified.ptr);
     }
     n = 0;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
@@ -141,8 +142,8 @@ bool kl__segment_matters(const struct kl__partition *p, const struct kl_segment 
 /* ---- blocks ---- */
 
 enum kl_rc kl__segment_missing(const struct kl_table *t, const struct kl_segment *s, struct kl_err *err) {
-    return kl_fail(err, KL_E_CORRUPT, "an archived file of table %s is missing: %s in storage '%s'", t->qualified.ptr,
-        s->path, s->storage_id);
+    return kl_fail(err, KL_E_CORRUPT, "an archived file of table \"%s\" is missing: \"%s\" in storage \"%s\"",
+        t->qualified.ptr, s->path, s->storage_id);
 }
 
 enum kl_rc kl__segment_block(const struct kl__partition *p, const struct kl_segment *s, size_t group,
@@ -158,7 +159,7 @@ enum kl_rc kl__segment_block(const struct kl__partition *p, const struct kl_segm
         return KL_OK;
     }
     if (!waits) {
-        return kl_fail(err, KL_E_ARCHIVED, "archived rows have to be fetched first");
+        return kl_fail(err, KL_E_ARCHIVED, "archived rows must be fetched first");
     }
     KL_TRY(kl_fault_check("segment.read", err));
     kl__rows_missed(p, KL__COST_BLOCK);

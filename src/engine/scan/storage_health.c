@@ -77,7 +77,7 @@ static enum kl_rc try_storage(
             if (errno == ENOENT && !has_archived(e, cat, s->id)) {
                 return KL_OK;
             }
-            return kl_fail(err, KL_E_IO, "the folder %s cannot be used: %s", base, strerror(errno));
+            return kl_fail(err, KL_E_IO, "could not access directory \"%s\": %s", base, strerror(errno));
         }
     }
     KL_TRY(kl__archive_open(e, s->id, &open, err));

@@ -80,7 +80,9 @@ static enum kl_rc is_right(struct kl_engine *e, struct kl_blob *blob, const char
     if (rc != KL_OK && rc != KL_E_END) {
         return rc;
     }
-    return l.found || l.tries == 0 ? KL_OK : kl_fail(err, KL_E_IO, "none of its files is there: is its disk mounted?");
+    return l.found || l.tries == 0
+               ? KL_OK
+               : kl_fail(err, KL_E_IO, "none of the storage's files were found; check that its disk is mounted");
 }
 
 /* ---- creating markers ---- */
@@ -126,7 +128,7 @@ void kl__storages_mark(struct kl_engine *e) {
         bool folder = strcmp(s->type, "filesystem") == 0 && kl__storage_base(e, s) != NULL;
         kl_err_clear(&err);
         if (folder && !was_marked(e, s->id) && mark_storage(e, s->id, &err) != KL_OK && !e->stopping) {
-            kl_log_warn(TARGET, "storage '%s' cannot be used yet: %s", s->id, err.msg);
+            kl_log_warn(TARGET, "storage \"%s\" cannot be used yet: %s", s->id, err.msg);
         }
     }
     kl_cat_release(cat);

@@ -49,7 +49,7 @@ static enum kl_rc open_blob(struct kl_engine *e, const struct kl_storage *s, str
         struct kl_slice secret = kl_slice_str(e->o.credentials_secret != NULL ? e->o.credentials_secret : "");
         rc = secret.len > 0 ? kl_blob_unseal(secret, s->id, s->credentials, &arena, &texts.credentials, err)
                             : kl_fail(err, KL_E_INVALID_CREDENTIALS,
-                                  "storage '%s' cannot be read without storage.credentials_secret", s->id);
+                                  "cannot open storage \"%s\" without storage.credentials_secret", s->id);
     }
     if (rc == KL_OK) {
         rc = kl_blob_read_config(&texts, &arena, &c, err);
@@ -264,8 +264,8 @@ enum kl_rc kl__archive_folder(const struct kl_storage *s, const struct kl_table 
         kl_buf_putc(out, '/');
     }
     if (out->failed) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the path of an archived file of table %s is too long for storage '%s'",
-            t->qualified.ptr, s->id);
+        return kl_fail(err, KL_E_TOO_LARGE,
+            "the path of an archived file of table \"%s\" is too long for storage \"%s\"", t->qualified.ptr, s->id);
     }
     return KL_OK;
 }

@@ -22,6 +22,6 @@ void kl__sweep_records(struct kl_engine *e, uint32_t id, const char *subject, kl
     struct kl_err err = {0};
     enum kl_rc rc = kl__each_in(e, KL_CF_DEAD, id, sweep_scope, &s, &err);
     if ((rc != KL_OK || s.damage.rc != KL_OK) && !e->stopping) {
-        kl_log_warn("sweep", "%s stay for now: %s", subject, rc != KL_OK ? err.msg : s.damage.msg);
+        kl_log_warn("sweep", "could not remove %s: %s", subject, rc != KL_OK ? err.msg : s.damage.msg);
     }
 }

@@ -91,7 +91,7 @@ static enum kl_rc ask_leader_until(struct kl_engine *e, const struct kl_peer_sou
         usleep(AGAIN_MS * 1000);
         kl_pool_wait_end();
     }
-    return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "The cluster has no leader that answers: try again");
+    return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "the cluster has no leader that responds, try again");
 }
 
 enum kl_rc kl__ask_leader(struct kl_engine *e, const struct kl_peer_source *kind, struct kl_slice text,
@@ -134,7 +134,7 @@ void kl__note_leader(struct kl_engine *e, const struct kl_peer_source *kind, str
     memcpy(n->text, text.ptr, text.len);
     n->deadline_ns = e->asking != NULL ? kl_clock_mono_ns() + 12 * e->asking->leader_ms * MS : 0;
     if (e->asking == NULL || kl_pool_post(e->asking->notes, &n->task) != KL_OK) {
-        end_note(n, "it cannot be passed on to the leader now");
+        end_note(n, "cannot forward the request to the leader right now");
     }
 }
 
@@ -178,5 +178,5 @@ struct kl_session kl__read_session(struct kl_reader *r) {
 }
 
 enum kl_rc kl__check_read(const struct kl_reader *r, struct kl_err *err) {
-    return r->failed ? kl_fail(err, KL_E_INVALID_INPUT, "a message of another server cannot be read") : KL_OK;
+    return r->failed ? kl_fail(err, KL_E_INVALID_INPUT, "malformed message from another node") : KL_OK;
 }

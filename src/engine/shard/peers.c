@@ -65,7 +65,7 @@ enum kl_rc kl__wait_stored(struct kl_engine *e, uint64_t index, int64_t patience
     int64_t deadline_ns = kl__deadline_in(patience_ms);
     while (kl__stored_index(e) < index) {
         if (!kl__poll_again(e, deadline_ns)) {
-            return kl_fail(err, KL_E_TIMEOUT, "server %u has not caught up yet", e->o.facts.node_id);
+            return kl_fail(err, KL_E_TIMEOUT, "node %u has not caught up yet", e->o.facts.node_id);
         }
     }
     return KL_OK;
@@ -104,7 +104,7 @@ enum kl_rc kl__wait_current(struct kl_engine *e, struct kl_err *err) {
     kl_buf_deinit(&answer);
     KL_TRY(rc);
     if (r.failed) {
-        return kl_fail(err, KL_E_IO, "the leader's answer cannot be read");
+        return kl_fail(err, KL_E_IO, "malformed response from the leader");
     }
     /* The index is 0 if the leader has data from a standalone server but no log entry yet. An empty store does not have
      * that data, so wait for at least the first entry. */

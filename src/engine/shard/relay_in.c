@@ -211,7 +211,8 @@ static enum kl_rc ask_leader(struct session *s, struct kl_buf *answer) {
     kl_reader_init(&r, kl_buf_view(answer));
     s->clock_ns = (int64_t)((uint64_t)kl_clock_mono_ns() - kl_read_le64(&r));
     kl_buf_append(&s->bytes, r.ptr, (size_t)(r.end - r.ptr));
-    return r.failed || s->bytes.failed ? kl_fail(&s->err, KL_E_CORRUPT, "the answer is too short or too long") : KL_OK;
+    return r.failed || s->bytes.failed ? kl_fail(&s->err, KL_E_CORRUPT, "the response is too short or too long")
+                                       : KL_OK;
 }
 
 /* Returns the leader's node id, or 0 if this node is the leader or there is none. */
@@ -252,7 +253,7 @@ static void run_sessions(struct kl_task *t) {
         uint16_t leader = other_leader(in);
         enum kl_rc rc = leader != 0 ? run_session(in, leader, &err) : KL_OK;
         if (rc == KL_E_CORRUPT && !told) { /* other errors are expected when the leader changes or is unreachable */
-            kl_log_error(TARGET, "rows of STREAM tables cannot be copied from node %u: %s", leader, err.msg);
+            kl_log_error(TARGET, "could not copy the rows of STREAM tables from node %u: %s", leader, err.msg);
         }
         told = rc == KL_E_CORRUPT;
         usleep((leader != 0 && !told ? AGAIN_MS : IDLE_MS) * 1000);

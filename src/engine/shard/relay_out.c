@@ -218,7 +218,7 @@ static enum kl_rc answer_follower(
     uint8_t stage = kl_read_u8(&r);
     int64_t known_seq = (int64_t)kl_read_le64(&r);
     if (r.failed || id == 0 || known_seq < 0 || known_seq >= KL_OWN_SEQ) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "the question cannot be read");
+        return kl_fail(err, KL_E_INVALID_INPUT, "malformed relay request");
     }
     kl_pool_wait_begin();
     pthread_mutex_lock(&o->lock);
@@ -243,7 +243,7 @@ static enum kl_rc answer_follower(
     }
     pthread_mutex_unlock(&o->lock);
     kl_pool_wait_end();
-    return goes_on ? KL_OK : kl_fail(err, KL_E_NOT_LEADER, "it does not lead, or this server was too slow");
+    return goes_on ? KL_OK : kl_fail(err, KL_E_NOT_LEADER, "the node is not the leader, or the follower was too slow");
 }
 
 /* ---- leadership changes ---- */

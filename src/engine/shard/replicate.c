@@ -18,7 +18,8 @@ enum kl_rc kl__check_room(struct kl_engine *e, struct kl_err *err) {
 void kl__spend_reserve(struct kl_engine *e) {
     if (e->cluster != NULL && kl_cluster_room(e->cluster) == KL_ROOM_NONE && kl_store_is_full(e->o.store) &&
         kl_store_spend_reserve(e->o.store)) {
-        kl_log_warn("cluster", "no majority has room on its disk: this server gives up its reserve, for deletions");
+        kl_log_warn(
+            "cluster", "no quorum has free disk space, so this node is releasing its reserved space for deletions");
     }
 }
 
@@ -31,7 +32,8 @@ enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, s
     kl_buf_init(&entry, ENTRY_MAX);
     enum kl_rc rc = kl_commit_log_entry(commits, n, &entry, err);
     if (rc == KL_E_TOO_LARGE) {
-        kl_fail(err, rc, "One commit of a cluster may have %zu MiB: write fewer rows at a time", ENTRY_MAX >> 20);
+        kl_fail(err, rc, "commit exceeds the cluster's limit of %zu MiB", ENTRY_MAX >> 20);
+        kl_err_hint(err, "Write fewer rows at a time.");
     }
     rc = rc == KL_OK && entry.len > SMALL_ENTRY ? kl_store_check_commit(e->o.store, entry.len, err) : rc;
     rc = rc == KL_OK ? kl_cluster_commit(e->cluster, &entry, &e->applied, err) : rc;
@@ -84,12 +86,12 @@ enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size
         kl__leave_cluster(e, &why);
     }
     return kl_fail(
-        err, KL_E_COMMIT_UNKNOWN, "The cluster has the write, but this server could not store it: %s", why.msg);
+        err, KL_E_COMMIT_UNKNOWN, "the cluster committed the write, but this node could not store it: %s", why.msg);
 }
 
 void kl__leave_cluster(struct kl_engine *e, const struct kl_err *why) {
     e->out_of_cluster = true;
-    kl_log_error("cluster", "this server ends, since it is no part of the cluster any more: %s", why->msg);
+    kl_log_error("cluster", "shutting down because this node is no longer part of the cluster: %s", why->msg);
     kill(getpid(), SIGTERM);
 }
 
@@ -101,8 +103,8 @@ enum kl_rc kl__fail_not_leader(const struct kl_engine *e, struct kl_err *err) {
         kl_cluster_state(e->cluster, &s);
     }
     const struct kl_cluster_member *leader = kl_cluster_leader(&s);
-    return leader != NULL
-               ? kl_fail(
-                     err, KL_E_NOT_LEADER, "Another server of the cluster takes writes. Leader: %s", leader->api_addr)
-               : kl_fail(err, KL_E_NOT_LEADER, "This server takes no writes, and no leader is known: try again");
+    if (leader == NULL) {
+        return kl_fail(err, KL_E_NOT_LEADER, "this node is not the leader and no leader is known, try again");
+    }
+    return kl_fail(err, KL_E_NOT_LEADER, "this node is not the leader. Leader: %s", leader->api_addr);
 }

@@ -183,7 +183,7 @@ static enum kl_rc advance(const struct kl_column *column, struct position *at, s
     if ((at->is_taken && __builtin_add_overflow(next, column->def.sequence.step, &next)) || next > max) {
         kl_fail(err, KL_E_TYPE, "nextval: reached maximum value of sequence \"%.*s\" (%lld)",
             KL_FMT(kl_val_slice(&column->def.value)), (long long)max);
-        kl_err_hint(err, "A BIGINT column counts further.");
+        kl_err_hint(err, "Use a BIGINT column for a larger range.");
         return KL_E_TYPE;
     }
     *at = (struct position){next, true};

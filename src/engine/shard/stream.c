@@ -444,8 +444,8 @@ static uint64_t max_rows_of(const struct kl__streams *s, const struct kl__stream
 }
 
 static enum kl_rc fail_buffer(const struct kl__streams *s, const struct kl__stream_rows *x, struct kl_err *err) {
-    return kl_fail(err, KL_E_TOO_LARGE, "%zu rows do not fit into the buffer of stream table %s (%llu rows)", x->n,
-        x->table->qualified.ptr, (unsigned long long)max_rows_of(s, x));
+    return kl_fail(err, KL_E_TOO_LARGE, "%zu rows do not fit in the buffer of stream table \"%s\" (limit is %llu rows)",
+        x->n, x->table->qualified.ptr, (unsigned long long)max_rows_of(s, x));
 }
 
 enum kl_rc kl__stream_check_count(const struct kl__streams *s, const struct kl__stream_rows *x, struct kl_err *err) {
@@ -500,12 +500,13 @@ static enum kl_rc check_bounds(
     }
     if (bytes > most.bytes) {
         return kl_fail(err, KL_E_TOO_LARGE,
-            "a user may have %llu bytes in stream table %s (a %dth of stream.max_memory_bytes), and these rows have "
-            "%llu",
+            "per-user limit of %llu bytes in stream table \"%s\" (1/%d of stream.max_memory_bytes) exceeded by rows of "
+            "%llu bytes",
             (unsigned long long)most.bytes, x->table->qualified.ptr, GUARDED_PARTS, (unsigned long long)bytes);
     }
     if (e->stream_bytes - own.bytes + bytes > most.all_bytes) {
-        return kl_fail(err, KL_E_OVERLOADED, "memory of stream tables is full (%zu bytes); rows expire by their TTL",
+        return kl_fail(err, KL_E_OVERLOADED,
+            "stream tables have reached their memory limit of %zu bytes; memory is freed as rows expire",
             e->o.stream_max_bytes);
     }
     return KL_OK;
@@ -591,7 +592,7 @@ enum kl_rc kl__stream_read(struct kl__streams *s, uint32_t table, struct kl_slic
     }
     pthread_rwlock_unlock(&s->lock);
     if (out == NULL) {
-        kl_fail(err, KL_E_TOO_LARGE, "the stream partition is larger than the memory of one query");
+        kl_fail(err, KL_E_TOO_LARGE, "stream partition exceeds the memory limit of a query");
         kl_err_hint(err, "A query can read 64 MB of one partition. Lower MAX_BUFFER or TTL_SECONDS of the table.");
         return KL_E_TOO_LARGE;
     }

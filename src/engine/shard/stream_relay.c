@@ -284,5 +284,5 @@ enum kl_rc kl__streams_follow(struct kl__writer *w, const struct kl__relay_recor
         }
     } /* other kinds come from a newer version and can be ignored safely */
     free(x.rows);
-    return x.r.failed ? kl_fail(err, KL_E_CORRUPT, "a record of kind %u cannot be read", r->kind) : rc;
+    return x.r.failed ? kl_fail(err, KL_E_CORRUPT, "malformed relay record of kind %u", r->kind) : rc;
 }

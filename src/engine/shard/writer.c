@@ -187,8 +187,9 @@ enum kl_rc kl__writer_change(struct kl__writer *w, const struct kl_change *c, st
     copy.new_row = kl_arena_dup(&w->drain, c->new_row);
     copy.old_row = kl_arena_dup(&w->drain, c->old_row);
     if ((copy.new_row.ptr == NULL && c->new_row.len > 0) || (copy.old_row.ptr == NULL && c->old_row.len > 0)) {
-        return kl_fail(
-            err, KL_E_TOO_LARGE, "the statement changes more than one batch can hold; change fewer rows at a time");
+        kl_fail(err, KL_E_TOO_LARGE, "the statement changes more data than one batch can hold");
+        kl_err_hint(err, "Change fewer rows at a time.");
+        return KL_E_TOO_LARGE;
     }
     w->changes[w->n_changes++] = copy;
     return KL_OK;
@@ -266,7 +267,7 @@ enum kl_rc kl__writer_take(
         struct kl_change c = from->changes[i];
         if (take_row(&from->drain, &c.new_row, c.seq, seqs) != KL_OK ||
             take_row(&from->drain, &c.old_row, c.prev_seq, seqs) != KL_OK) {
-            return kl_fail(err, KL_E_TOO_LARGE, "the transaction changes more than fits into memory");
+            return kl_fail(err, KL_E_TOO_LARGE, "the changes of the transaction do not fit in memory");
         }
         c.seq = kl_seq_taken(c.seq, seqs);
         c.prev_seq = kl_seq_taken(c.prev_seq, seqs);
@@ -514,7 +515,7 @@ static void flush_batch(struct kl__writer *w, bool all) {
     if (rc != KL_OK) {
         if (!tells_itself(rc)) { /* housekeeping.c logs a full disk once */
             kl_log_error(TARGET, "commit failed%s: %s",
-                kl_store_failed(w->engine->o.store) ? ", the server takes no further writes" : "", err.msg);
+                kl_store_failed(w->engine->o.store) ? ", the server no longer accepts writes" : "", err.msg);
         }
         fail_durable(w, rc, &err);
     }

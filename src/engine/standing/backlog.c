@@ -290,7 +290,7 @@ static void finish_step(struct kl_task *t) {
     struct kl__standing_writer *own = owner_of(s, b->scope.shard);
     own->n_posted--;
     if (b->step.rc != KL_OK) {
-        kl_log_warn(KL__STANDING_TARGET, "standing queries must catch up with a large commit: %s", b->step.err.msg);
+        kl_log_warn(KL__STANDING_TARGET, "standing queries need a backfill after a large commit: %s", b->step.err.msg);
         abandon_all(s, b);
     }
     while (b->first != NULL && b->first->is_done) {

@@ -207,7 +207,7 @@ static enum kl_rc find_entry(struct fill *f, struct kl__writer *w, struct kl_sli
     f->from.len = 0;
     kl_buf_clear(&w->value);
     if (kl_iter_valid(it) && (kl_iter_key(it).len <= prefix.len || kl_iter_key(it).len > prefix.len + 1 + KL_PK_MAX)) {
-        rc = kl_fail(err, KL_E_CORRUPT, "the key of an entry of a standing query is damaged");
+        rc = kl_fail(err, KL_E_CORRUPT, "the key of a standing query entry is corrupt");
     } else if (kl_iter_valid(it)) {
         kl__standing_append(&f->from, kl_iter_key(it));
         kl_buf_slice(&w->value, f->query == NULL ? kl_iter_value(it) : KL_S(""));

@@ -19,7 +19,7 @@
 #define QUERY_NS_MAX 5000000
 
 static enum kl_rc fail_row(const struct kl_change *c, enum kl_rc rc, struct kl_err *err) {
-    return kl_fail(err, rc, "row %lld of table %s cannot be read for its standing queries", (long long)c->seq,
+    return kl_fail(err, rc, "cannot read row %lld of table \"%s\" for its standing queries", (long long)c->seq,
         c->table->qualified.ptr);
 }
 

@@ -123,7 +123,8 @@ static enum kl_rc read_item(struct item *it) {
     }
     KL_TRY(keep_text(x, &it->stored));
     if (!kl__standing_entry_decode(it->stored, &it->entry)) {
-        kl_log_error(KL__STANDING_TARGET, "an entry of a query of topic %s is damaged", it->q->topic->qualified.ptr);
+        kl_log_error(KL__STANDING_TARGET, "an entry of a standing query of topic \"%s\" is corrupt",
+            it->q->topic->qualified.ptr);
     }
     it->stored_due_us = it->entry.due_us;
     return KL_OK;
@@ -215,7 +216,7 @@ static enum kl_rc make_columns(
     failure = failure == KL_OK ? kl_standing_project(it->q->bound.plan, ev, &x->text, why) : failure;
     size_t most = it->q->d.is_limited ? LIMITED_COLUMNS_MAX : COLUMNS_MAX;
     if (failure == KL_OK && x->text.len > most) {
-        failure = kl_fail(why, KL_E_TOO_LARGE, "the selected columns have more than %zu bytes", most);
+        failure = kl_fail(why, KL_E_TOO_LARGE, "the selected columns exceed the limit of %zu bytes", most);
     }
     if (failure != KL_OK) {
         kl_buf_clear(&x->text);
@@ -281,7 +282,8 @@ static enum kl_rc count_row(
     KL_TRY(read_item(&group));
     adopt_item(&group);
     if (en->values.len > 0 && !kl__standing_sums_decode(en->values, sums, p->select->n_aggs)) {
-        kl_fail(why, KL_E_CORRUPT, "the sums of its group are damaged: drop the query, and add it again");
+        kl_fail(
+            why, KL_E_CORRUPT, "the aggregate state of the row's group is corrupt; drop the query and add it again");
         return KL_E_DECLINED;
     }
     if (sign != 0 && kl_standing_count(p, ev, sign, sums, why) != KL_OK) {
@@ -366,10 +368,12 @@ bool kl__standing_is_outside(
 
 static enum kl_rc read_slots(struct item *it, const struct kl_val **ret) {
     *ret = kl__standing_slots_decode(it->q->bound.plan, it->entry.values, &it->x->w->scratch);
-    return *ret != NULL ? KL_OK
-                        : kl_fail(it->x->err, KL_E_CORRUPT,
-                              "standing query '%.*s' of topic %s is damaged: drop it, and add it again",
-                              KL_FMT(it->q->d.name), it->q->topic->qualified.ptr);
+    if (*ret == NULL) {
+        return kl_fail(it->x->err, KL_E_CORRUPT,
+            "standing query \"%.*s\" of topic \"%s\" is corrupt; drop it and add it again", KL_FMT(it->q->d.name),
+            it->q->topic->qualified.ptr);
+    }
+    return KL_OK;
 }
 
 /* Evaluates the query for a row that has the values `slots` at time `at_us`, updates the row's entry and group, and

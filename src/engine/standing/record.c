@@ -133,7 +133,7 @@ enum kl_rc kl__standing_definition_decode(
     d.table_name = kl_read_lstr(&r);
     if (!is_whole || k.failed || r.failed || r.ptr != r.end || d.name.len == 0 || d.name.len > KL_STANDING_NAME_MAX ||
         d.text.len == 0 || (d.is_limited && d.user.len == 0)) {
-        return kl_fail(err, KL_E_CORRUPT, "the record of a standing query is damaged");
+        return kl_fail(err, KL_E_CORRUPT, "the record of a standing query is corrupt");
     }
     *ret = d;
     return KL_OK;

@@ -62,9 +62,10 @@ enum kl_rc kl__standing_bind(const struct kl__standing_definition *d, struct kl_
     if (d->user.len == 0 || ret->plan->table->type == KL_TABLE_USER) {
         return KL_OK;
     }
-    kl_fail(err, KL_E_UNSUPPORTED, "a standing query of one user cannot read SHARED table %s",
+    kl_fail(err, KL_E_UNSUPPORTED, "a standing query for a single user cannot read SHARED table \"%s\"",
         ret->plan->table->qualified.ptr);
-    kl_err_hint(err, "It reads the user's own rows of a USER table. An administrator can add it without FOR USER.");
+    kl_err_hint(err, "A user's query can only read that user's rows of a USER table. An administrator can add the "
+                     "query without FOR USER.");
     kl_bound_release(ret);
     return KL_E_UNSUPPORTED;
 }
@@ -140,7 +141,7 @@ static void bind_query(
     }
     if (rc == KL_OK && b.plan->table != t) {
         kl_bound_release(&b);
-        rc = kl_fail(&err, KL_E_UNSUPPORTED, "%s is a view now", t->qualified.ptr);
+        rc = kl_fail(&err, KL_E_UNSUPPORTED, "\"%s\" is now a view", t->qualified.ptr);
     }
     if (rc == KL_OK) {
         q->bound = (struct kl_bound){.plan = b.plan, .vals = copy_values(b.vals, b.n_vals), .n_vals = b.n_vals};
@@ -179,7 +180,7 @@ static struct kl__standing_query *new_query(struct kl__standing *s, struct kl_sl
     q->key = kl_slice(memcpy(q + 1, key.ptr, key.len), key.len);
     q->record = kl_slice(memcpy((char *)(q + 1) + key.len, record.ptr, record.len), record.len);
     if (kl__standing_definition_decode(q->key, q->record, &q->d, &err) != KL_OK) {
-        kl_log_error(KL__STANDING_TARGET, "%s, and it is left out", err.msg);
+        kl_log_error(KL__STANDING_TARGET, "%s; the query is ignored", err.msg);
         free(q);
         return NULL;
     }
@@ -334,7 +335,8 @@ static void read_topic(struct kl__standing *s, uint32_t topic, struct kl_cat *ca
         take_record(s, kl_iter_key(it), kl_iter_value(it), cat, NULL);
     }
     if (kl_iter_end(it, KL_OK, &err) != KL_OK) {
-        kl_log_error(KL__STANDING_TARGET, "the queries of a new topic are left out until the next start: %s", err.msg);
+        kl_log_error(KL__STANDING_TARGET,
+            "could not read the standing queries of a new topic; they are ignored until the next startup: %s", err.msg);
     }
 }
 
@@ -449,7 +451,8 @@ void kl__standing_reread(struct kl_engine *e, struct kl_slice key, const struct 
     } else if (rc == KL_E_NOT_FOUND) {
         take_record(s, key, KL_SLICE_NONE, cat, NULL);
     } else {
-        kl_log_error(KL__STANDING_TARGET, "a query is as it was until the next start: %s", err.msg);
+        kl_log_error(KL__STANDING_TARGET,
+            "could not reload a standing query; its previous state is used until the next startup: %s", err.msg);
     }
     kl_cat_release(cat);
     pthread_rwlock_unlock(&s->lock);
@@ -568,7 +571,7 @@ bool kl__standing_feeds(struct kl_engine *e, const struct kl_table *t, uint32_t 
 
 enum kl_rc kl__standing_each(
     struct kl_engine *e, struct kl_slice user, kl__visit_values *visit, void *ctx, struct kl_err *err) {
-    static const char failed[] = "it has failed for some row: the message of that row says why, in _error";
+    static const char failed[] = "the query failed for at least one row; see _error in that row's message";
     struct kl__standing *s = e->standing;
     struct kl__standing_list list = {0};
     const struct kl_map_entry *en;

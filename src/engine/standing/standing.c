@@ -36,7 +36,8 @@ static void tend_queries(struct kl__standing *s) {
             kl__standing_store(s->engine, q);
         } else if (!q->is_current && kl__standing_fill_query(s->engine, q, &until, &err) != KL_OK &&
                    err.rc != KL_E_CANCELLED && !atomic_exchange(&q->has_waited, true)) {
-            kl_log_warn(KL__STANDING_TARGET, "a query of topic %s has not caught up, and tries again: %s",
+            kl_log_warn(KL__STANDING_TARGET,
+                "the backfill of a standing query of topic \"%s\" failed and will be retried: %s",
                 q->topic->qualified.ptr, err.msg);
         }
     }

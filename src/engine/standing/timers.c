@@ -88,7 +88,7 @@ static enum kl_rc ring_scope(struct kl__standing_work *x, struct rung *scope, in
         int64_t due_us = (int64_t)kl_read_be64(&r), id = (int64_t)kl_read_be64(&r);
         struct kl_slice pk = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
         if (r.failed || pk.len > KL_PK_MAX) {
-            return kl_fail(x->err, KL_E_CORRUPT, "a timer of a standing query is damaged");
+            return kl_fail(x->err, KL_E_CORRUPT, "a timer of a standing query is corrupt");
         }
         scope->ring_us = KL_MAX(due_us, now_us + 1);
         if (due_us > now_us) {
@@ -137,7 +137,7 @@ static void finish_ringing(struct kl_task *t) {
         kl__standing_alarm_free(a);
     }
     if (r->cmd.rc == KL_E_CORRUPT || r->cmd.rc == KL_E_TOO_LARGE) {
-        kl_log_error(KL__STANDING_TARGET, "timers wait: %s", r->cmd.err.msg);
+        kl_log_error(KL__STANDING_TARGET, "could not fire timers of standing queries; will retry: %s", r->cmd.err.msg);
     }
     e->standing->alarms[r->cmd.shard].is_ringing = false;
     free(r);

@@ -132,7 +132,8 @@ static enum kl_rc hash_mark(
     for (int64_t end_ms = kl_clock_mono_ms() + MARK_MS; (snap = take_snapshot(e->digests, id)) == NULL;) {
         KL_TRY(kl_until_check(until, err));
         if (kl_clock_mono_ms() >= end_ms) {
-            return kl_fail(err, KL_E_TIMEOUT, "it has not come to that entry yet: ask again when it has caught up");
+            return kl_fail(err, KL_E_TIMEOUT,
+                "the node has not applied the digest's log entry yet; try again when it has caught up");
         }
         usleep(POLL_US);
     }
@@ -149,7 +150,7 @@ static enum kl_rc answer_member(
     kl_reader_init(&r, question);
     uint64_t id = kl_read_le64(&r), ms = marks ? 0 : kl_read_le64(&r);
     if (r.failed || ms > HASH_MAX_MS || (!marks && strcmp(rest, "hash") != 0)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "the question of node %u cannot be read", from);
+        return kl_fail(err, KL_E_INVALID_INPUT, "malformed digest request from node %u", from);
     }
     const struct kl_until until = {kl_clock_mono_ns() + (int64_t)ms * 1000000, &e->stopping};
     return marks ? commit_mark(e, id, answer, err) : hash_mark(e, id, &until, answer, err);
@@ -191,7 +192,7 @@ static void *ask_hash(void *arg) {
 static enum kl_rc ask_mark(struct asking a, const struct kl_cluster_state *s, uint64_t *ret_index, struct kl_err *err) {
     struct kl_reader r;
     if (s->leader == 0) {
-        return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "The cluster has no leader now: try again");
+        return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "the cluster has no leader; try again");
     }
     a.node = s->leader;
     a.until.deadline_ns = KL_MIN(a.until.deadline_ns, kl_clock_mono_ns() + MARK_MS * INT64_C(1000000));
@@ -200,7 +201,9 @@ static enum kl_rc ask_mark(struct asking a, const struct kl_cluster_state *s, ui
     kl_reader_init(&r, kl_buf_view(&a.answer));
     *ret_index = kl_read_le64(&r);
     kl_buf_deinit(&a.answer);
-    return a.rc == KL_OK ? KL_OK : kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "The leader set no mark: %s", a.err.msg);
+    return a.rc == KL_OK ? KL_OK
+                         : kl_fail(err, KL_E_CLUSTER_UNAVAILABLE,
+                               "the leader could not commit the digest's log entry: %s", a.err.msg);
 }
 
 static void put_row(struct kl__sys *r, struct asking *a, uint64_t index) {
@@ -228,9 +231,9 @@ static enum kl_rc put_members(struct kl__sys *r, const struct asking *each, stru
         a->node = s.members[i].node;
         a->is_self = i == 0;
         if (!s.members[i].reachable) {
-            a->rc = kl_fail(&a->err, KL_E_IO, "it does not answer");
+            a->rc = kl_fail(&a->err, KL_E_IO, "the node is not responding");
         } else if (s.members[i].report.fill_percent >= 0) {
-            a->rc = kl_fail(&a->err, KL_E_AGAIN, "it is being filled");
+            a->rc = kl_fail(&a->err, KL_E_AGAIN, "the node is receiving a snapshot");
         } else if (a->is_self || !(a->has_thread = kl_thread_start(&a->thread, ask_hash, a) == 0)) {
             ask_hash(a);
         }

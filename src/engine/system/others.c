@@ -62,7 +62,7 @@ static enum kl_rc answer_list(
     }
     kl_cat_release(r.cat);
     kl_arena_deinit(&arena);
-    return rc == KL_OK ? KL_OK : kl_fail(err, rc, "the list is too long");
+    return rc == KL_OK ? KL_OK : kl_fail(err, rc, "the rows of this node exceed the size limit of a response");
 }
 
 const struct kl_peer_source kl__list_questions = {.kind = "list", .answer = answer_list};
@@ -104,7 +104,7 @@ enum kl_rc kl__system_gather(struct kl_engine *e, const struct kl_session *s, ui
     kl__ask_others(e, &kl__list_questions, kl_buf_view(&text), take_rows, &g);
     kl_buf_deinit(&text);
     if (g.failed) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the rows of all servers are more than the memory of one request");
+        return kl_fail(err, KL_E_TOO_LARGE, "the rows of all nodes exceed the memory limit of the request");
     }
     return KL_OK;
 }
@@ -149,7 +149,7 @@ enum kl_rc kl__kill_here(
         return kl__query_kill(e->queries, id, s, err);
     }
     if (l->live_kill == NULL) {
-        return kl_fail(err, KL_E_NOT_FOUND, "Live query '%.*s' not found", KL_FMT(id));
+        return kl_fail(err, KL_E_NOT_FOUND, "live query \"%.*s\" not found", KL_FMT(id));
     }
     return l->live_kill(l->ctx, id, err);
 }

@@ -31,37 +31,42 @@ static const struct {
     bool critical;
     const char *hint;
 } kinds[] = {
-    [KL_PROBLEM_STORE_FAILED] = {"store_failed", true, "See the log for the reason, then start the server again."},
-    [KL_PROBLEM_DISK_FULL] = {"disk_full", true, "Make room on the disk; writes then go on by themselves."},
-    [KL_PROBLEM_DISK_LOW] = {"disk_low", false, "Make room, or archive tables to another storage."},
+    [KL_PROBLEM_STORE_FAILED] = {"store_failed", true, "Check the log for the cause, then restart the server."},
+    [KL_PROBLEM_DISK_FULL] = {"disk_full", true, "Free some disk space. Writes then resume automatically."},
+    [KL_PROBLEM_DISK_LOW] = {"disk_low", false, "Free some disk space, or archive tables to another storage."},
     [KL_PROBLEM_GROUP_UNREAD] = {"group_unread", true,
-        "Start the worker of this group, or see in its log why it takes nothing. A group that is not needed any more "
-        "goes with ALTER TOPIC … DROP GROUP."},
+        "Start this group's worker, or check its log to find out why it is not consuming. If the group is no longer "
+        "needed, remove it with ALTER TOPIC … DROP GROUP."},
     [KL_PROBLEM_GROUP_STUCK] = {"group_stuck", false,
-        "See the message and why the worker gives it back. WITH (MAX_DELIVERIES, DEAD_LETTER) puts such messages "
-        "aside."},
+        "Inspect the message and the reason why the worker rejects it. WITH (MAX_DELIVERIES, DEAD_LETTER) moves such "
+        "messages to another topic."},
     [KL_PROBLEM_GROUP_BEHIND] = {"group_behind", false,
         "Check that the workers of this group are running, and add workers if the lag grows. Messages that exceed the "
         "topic's retention are deleted even if the group has not read them."},
-    [KL_PROBLEM_JOB_FAILED] = {"job_failed", false, "Mend the reason, then ask for the same job again."},
-    [KL_PROBLEM_JOB_WAITS] = {"job_waits", false, "See which jobs run in its place: KILL JOB ends one."},
-    [KL_PROBLEM_BACKUP_FAILED] = {"backup_failed", true, "Mend the reason; the schedule tries again by itself."},
-    [KL_PROBLEM_BACKUP_LATE] = {"backup_late", true, "See which jobs run in its place."},
-    [KL_PROBLEM_NO_BACKUP] = {"no_backup", false, "CREATE BACKUP SCHEDULE makes them by themselves."},
+    [KL_PROBLEM_JOB_FAILED] = {"job_failed", false, "Fix the cause, then run the job again."},
+    [KL_PROBLEM_JOB_WAITS] = {"job_waits", false, "Check which jobs are running. KILL JOB cancels a job."},
+    [KL_PROBLEM_BACKUP_FAILED] = {"backup_failed", true, "Fix the cause. The schedule retries automatically."},
+    [KL_PROBLEM_BACKUP_LATE] = {"backup_late", true, "Check whether other jobs are delaying the backup."},
+    [KL_PROBLEM_NO_BACKUP] = {"no_backup", false, "Use CREATE BACKUP SCHEDULE to create backups automatically."},
     [KL_PROBLEM_STORAGE_AWAY] = {"storage_away", true,
-        "Archived rows in it cannot be read. Mount its disk, or see to its network and credentials: STORAGE CHECK."},
+        "Archived rows in this storage cannot be read. Mount its disk or check its network and credentials, then run "
+        "STORAGE CHECK."},
     [KL_PROBLEM_NO_MAJORITY] = {"no_majority", true,
-        "Nobody can read or write. A recovery loses what only the others have: try to start them first."},
+        "Reads and writes are unavailable. Try to start the other servers first, because a forced recovery loses data "
+        "that only they have."},
     [KL_PROBLEM_SERVER_AWAY] = {"server_away", true,
-        "Start it again. With a majority the cluster goes on; without, nobody can write."},
-    [KL_PROBLEM_SERVER_FULL] = {"server_full", true, "Make room on its disk; it then catches up by itself."},
-    [KL_PROBLEM_CLOCK_WRONG] = {"clock_wrong", false, "Let NTP set the clocks of all machines."},
+        "Restart the server. The cluster keeps running while it has a quorum; without one, all writes fail."},
+    [KL_PROBLEM_SERVER_FULL] = {"server_full", true,
+        "Free some disk space on that server. It then catches up automatically."},
+    [KL_PROBLEM_CLOCK_WRONG] = {"clock_wrong", false, "Synchronize the clocks of all machines with NTP."},
     [KL_PROBLEM_SETTINGS_DIFFER] = {"settings_differ", false,
-        "Give all servers the same values, and restart one after the other: system.settings shows them at each."},
+        "Configure the same values on all servers, and restart them one at a time. Query system.settings on each "
+        "server to compare them."},
     [KL_PROBLEM_CLIENTS_BEHIND] = {"clients_behind", false,
-        "Their connection is slow, or they ask for more than they can use."},
+        "Check whether these clients have slow connections or subscribe to more data than they can process."},
     [KL_PROBLEM_QUERY_BROKEN] = {"query_broken", true,
-        "Give the table back what the query reads, and it catches up. Or drop the query, and add one that fits."},
+        "Restore the table or columns that the query reads, and it will catch up. Alternatively, drop the query and "
+        "add one that matches the table."},
 };
 
 const char *kl_problem_name(enum kl_problem_kind k) { return kinds[k].name; }
@@ -102,7 +107,7 @@ static void look_at_store(struct look *l) {
     kl_store_stats(store, &s);
     unsigned long long free_mb = s.disk_free_bytes >> 20, total_mb = s.disk_total_bytes >> 20;
     if (kl_store_failed(store)) {
-        kl_buf_puts(&l->message, "The server takes no writes: one could not be made durable");
+        kl_buf_puts(&l->message, "The server is read-only because a write could not be made durable");
         kl_buf_puts(&l->page, "logs");
         kl_buf_puts(&l->sql, "SELECT * FROM system.server_logs WHERE level = 'ERROR' ORDER BY timestamp DESC LIMIT 20");
         report(l, KL_PROBLEM_STORE_FAILED, KL_SLICE_NONE, 0);
@@ -111,11 +116,14 @@ static void look_at_store(struct look *l) {
     struct kl_cluster *c = l->engine->cluster;
     bool full = c != NULL ? kl_cluster_room(c) != KL_ROOM_AMPLE : !kl_store_is_writable(store);
     if (full || s.disk_free_bytes < s.disk_total_bytes / 100 * DISK_LOW_PERCENT) {
-        kl_buf_printf(&l->message, "%s: %llu MB of %llu MB are left%s",
-            !full       ? "The disk is nearly full"
-            : c != NULL ? "Nothing can be added: no majority has room on its disk"
-                        : "Nothing can be written: the disk is full",
-            free_mb, total_mb, c != NULL ? " here" : "");
+        const char *summary = "The disk is nearly full";
+        if (full && c != NULL) {
+            summary = "Data cannot be added because no quorum of servers has free disk space";
+        } else if (full) {
+            summary = "Writes are rejected because the disk is full";
+        }
+        kl_buf_printf(&l->message, "%s: %llu MB of %llu MB are free%s", summary, free_mb, total_mb,
+            c != NULL ? " on this server" : "");
         kl_buf_puts(&l->page, "storage");
         kl_buf_puts(&l->sql, "SELECT * FROM system.table_stats ORDER BY hot_bytes + cold_bytes DESC LIMIT 20");
         report(l, full ? KL_PROBLEM_DISK_FULL : KL_PROBLEM_DISK_LOW, KL_SLICE_NONE, 0);
@@ -179,12 +187,12 @@ static void report_group(struct look *l, struct kl_slice name, const struct back
             (unsigned long long)b->lag, KL_FMT(topic));
     } else if (b->unread || b->worst.deliveries == 0) {
         kind = KL_PROBLEM_GROUP_UNREAD;
-        kl_buf_printf(&l->message, "%llu message%s of %.*s wait%s: group %.*s takes none", stalled,
+        kl_buf_printf(&l->message, "%llu message%s in %.*s await%s delivery: group %.*s is not consuming", stalled,
             stalled == 1 ? "" : "s", KL_FMT(topic), stalled == 1 ? "s" : "", KL_FMT(name));
     } else {
         kind = KL_PROBLEM_GROUP_STUCK;
-        kl_buf_printf(&l->message, "Group %.*s is stuck at a message of %.*s, which it got %u time%s", KL_FMT(name),
-            KL_FMT(topic), b->worst.deliveries, b->worst.deliveries == 1 ? "" : "s");
+        kl_buf_printf(&l->message, "Group %.*s is stuck on a message in %.*s that was delivered %u time%s",
+            KL_FMT(name), KL_FMT(topic), b->worst.deliveries, b->worst.deliveries == 1 ? "" : "s");
         kl_buf_printf(&l->message, b->worst.reason[0] != '\0' ? ": %s" : "", b->worst.reason);
     }
     kl_buf_puts(&l->page, "topics/");
@@ -221,8 +229,8 @@ static void look_at_topics(struct look *l) {
     if (n > 0) {
         kl_buf_puts(&l->page, "topics");
         kl_buf_printf(&l->message,
-            n == 1 ? "%zu standing query no longer fits its table, and tells nothing"
-                   : "%zu standing queries no longer fit their tables, and tell nothing",
+            n == 1 ? "%zu standing query no longer matches its table and publishes no messages"
+                   : "%zu standing queries no longer match their tables and publish no messages",
             n);
         kl_buf_puts(&l->sql, "SELECT topic, name, error FROM system.topic_queries WHERE state = 'broken'");
         report(l, KL_PROBLEM_QUERY_BROKEN, KL_SLICE_NONE, 0);
@@ -314,10 +322,13 @@ static int64_t failing_since(const struct jobs *x, size_t i) {
 static void report_job(struct look *l, const struct jobs *x, size_t i) {
     const struct job *j = &x->all[i];
     bool failed = has_failed(j->status);
-    kl_buf_printf(&l->message, "Job %s %s", j->work,
-        !failed                       ? "waits for others to end"
-        : j->status == KL__JOB_FAILED ? "failed"
-                                      : "does not succeed");
+    const char *state = "is waiting for other jobs to finish";
+    if (j->status == KL__JOB_FAILED) {
+        state = "failed";
+    } else if (failed) {
+        state = "is being retried after an error";
+    }
+    kl_buf_printf(&l->message, "Job %s %s", j->work, state);
     if (j->error[0] != '\0') {
         kl_buf_printf(&l->message, ": %s", j->error);
     }
@@ -360,7 +371,7 @@ static enum kl_rc look_at_schedule(void *ctx, const struct kl_backup_schedule *s
         kl_buf_printf(&l->message, "Backup schedule %.*s failed: %.*s", KL_FMT(s->name), KL_FMT(s->error));
     } else {
         kl_buf_printf(&l->message, "Backup schedule %.*s %s", KL_FMT(s->name),
-            s->success_us > 0 ? "is late: its newest backup is old" : "has made no backup yet");
+            s->success_us > 0 ? "is overdue" : "has not created a backup yet");
     }
     kl_buf_puts(&l->page, "backups");
     kl_buf_puts(&l->sql, "SELECT * FROM system.backup_schedules WHERE name = ");
@@ -388,7 +399,7 @@ static void look_at_backups(struct look *l, int64_t backup_us) {
     }
     bool due = first_us > 0 && l->now_us - first_us > KL_US_PER_DAY && l->now_us - backup_us > NO_BACKUP_US;
     if (due && !l->has_schedule) {
-        kl_buf_puts(&l->message, "There is no backup of the last seven days");
+        kl_buf_puts(&l->message, "No backup has been created in the last seven days");
         kl_buf_puts(&l->page, "backups");
         kl_buf_puts(&l->sql, "SELECT * FROM system.jobs WHERE job_type = 'backup'");
         report(l, KL_PROBLEM_NO_BACKUP, KL_SLICE_NONE, backup_us > 0 ? backup_us : first_us);
@@ -420,17 +431,20 @@ static void report_server(
 static void look_at_server(struct look *l, const struct kl_cluster_member *m) {
     if (m->report.room > KL_ROOM_AMPLE) {
         kl_buf_printf(&l->message, "The disk of server %u is %s", m->node,
-            m->report.room == KL_ROOM_LOW ? "nearly full: it lets others lead" : "full: it takes no more changes");
+            m->report.room == KL_ROOM_LOW ? "nearly full, so it yields leadership"
+                                          : "full, so it no longer applies changes");
         report_server(l, KL_PROBLEM_SERVER_FULL, m->node, "disk_free_mb, disk_total_mb", 0);
     }
     if (m->report.clock_error_ms >= KL_CLUSTER_CLOCK_WARN_MS) {
-        kl_buf_printf(&l->message, "The clock of server %u is %.1f s away from the majority's%s", m->node,
+        kl_buf_printf(&l->message, "The clock of server %u differs from the majority by %.1f s%s", m->node,
             (double)m->report.clock_error_ms / 1000,
-            m->report.clock_error_ms > KL_CLUSTER_CLOCK_WRONG_MS ? ": it goes by theirs, and lets others lead" : "");
+            m->report.clock_error_ms > KL_CLUSTER_CLOCK_WRONG_MS
+                ? ", so it uses the majority's time and yields leadership"
+                : "");
         report_server(l, KL_PROBLEM_CLOCK_WRONG, m->node, "clock_offset_ms", 0);
     }
     if (m->other_settings != 0) {
-        kl_buf_printf(&l->message, "Server %u has other settings than this one: ", m->node);
+        kl_buf_printf(&l->message, "Server %u has different settings from this server: ", m->node);
         kl_cluster_other_settings(l->engine->cluster, m, &l->message);
         report_server(l, KL_PROBLEM_SETTINGS_DIFFER, m->node, "settings_differ", 0);
     }
@@ -457,7 +471,7 @@ static void look_at_servers(struct look *l) {
         if (m->reachable) {
             look_at_server(l, m);
         } else if (m->silent_ms < 0 || m->silent_ms >= AWAY_MS) {
-            kl_buf_printf(&l->message, "Server %u of the cluster, at %s, does not answer", m->node, m->rpc_addr);
+            kl_buf_printf(&l->message, "Server %u at %s is not responding", m->node, m->rpc_addr);
             report_server(l, KL_PROBLEM_SERVER_AWAY, m->node, "status, api_addr",
                 m->silent_ms < 0 ? 0 : l->now_us - m->silent_ms * 1000);
         }
@@ -477,8 +491,8 @@ static void look_at_clients(struct look *l) {
     const struct kl_engine_facts *facts = &l->engine->o.facts;
     uint64_t stalled = 0;
     if (facts->stats != NULL && facts->stats(facts->ctx, take_stalled, &stalled) == KL_OK && stalled > 0) {
-        kl_buf_printf(&l->message, "%llu client%s cannot keep up with the live queries they asked for",
-            (unsigned long long)stalled, stalled == 1 ? "" : "s");
+        kl_buf_printf(&l->message, "%llu client%s cannot keep up with live query updates", (unsigned long long)stalled,
+            stalled == 1 ? "" : "s");
         kl_buf_puts(&l->page, "live");
         kl_buf_puts(&l->sql, "SELECT * FROM system.live ORDER BY queued_bytes DESC LIMIT 20");
         report(l, KL_PROBLEM_CLIENTS_BEHIND, KL_SLICE_NONE, 0);

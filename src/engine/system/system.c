@@ -32,7 +32,7 @@ enum kl_rc kl__system_scan(
     }
     kl_cat_release(r.cat);
     if (r.failed || rc == KL_E_TOO_LARGE) {
-        return kl_fail(err, KL_E_TOO_LARGE, "%s is larger than the memory of one query", t->qualified.ptr);
+        return kl_fail(err, KL_E_TOO_LARGE, "%s exceeds the memory limit of a query", t->qualified.ptr);
     }
     KL_TRY(rc);
     KL_ASSERT(r.at == 0);

@@ -154,7 +154,7 @@ static enum kl_rc export_job_row(void *ctx, const struct kl__job_view *job) {
     kl__sys_text(x->r, kl__job_status_name(job->status));
     kl__sys_time(x->r, job->created_us);
     if (job->status == KL__JOB_FAILED) {
-        kl__sys_text(x->r, "The export failed; ask for another one");
+        kl__sys_text(x->r, "The export failed; request a new one");
     } else if (job->finished_us != 0) {
         kl__sys_text(x->r, "The export was stopped");
     } else {

@@ -42,13 +42,14 @@ enum kl_rc kl__topic_may_use(
     if (!kl_slice_ieq_str(ns, KL__MAILS_NAMESPACE) || !kl_slice_ieq_str(name, KL__MAILS_TOPIC)) {
         return KL_OK;
     }
-    KL_TRY(kl_agent_refuse(s, "Topic auth.mails, whose messages open accounts,", err));
+    KL_TRY(kl_agent_refuse(s, "access to topic auth.mails", err));
     kl_arena_init(&arena, 0);
     enum kl_rc rc = kl_acts_for(e->o.store, s, &arena, &acts_for, err);
     if (rc == KL_OK && !kl_slice_eq_str(acts_for, "") && !kl_slice_eq_str(acts_for, "%")) {
         rc = kl_fail(err, KL_E_PERMISSION_DENIED,
-            "'%.*s' acts for '%.*s' only, and auth.mails is about all users: use a service account without FOR",
+            "permission denied for topic auth.mails: it covers all users, but \"%.*s\" acts only for \"%.*s\"",
             KL_FMT(s->user), KL_FMT(acts_for));
+        kl_err_hint(err, "Use a service account without FOR.");
     }
     kl_arena_deinit(&arena);
     return rc;
@@ -67,7 +68,7 @@ enum kl_rc kl__topic_may_consume(struct kl_engine *e, const struct kl_session *s
         return KL_OK;
     }
     return kl_fail(err, KL_E_PERMISSION_DENIED,
-        "'%.*s' acts for '%.*s' only, and consumes in groups of its own: '%.*s', or '%.*s/' and a name",
+        "\"%.*s\" acts only for \"%.*s\", so it must consume in its own groups: \"%.*s\" or \"%.*s/<name>\"",
         KL_FMT(s->user), KL_FMT(*ret_acts_for), KL_FMT(s->user), KL_FMT(s->user));
 }
 
@@ -260,7 +261,7 @@ static enum kl_rc see_message(void *ctx, const struct kl_message *m, struct kl_e
     if (f->dead_letter != NULL && !hidden && f->c->group.len > 0 && (m->payload.ptr != NULL || m->reason != NULL)) {
         struct kl_slice value = describe_failure(f, m);
         if (value.ptr == NULL) {
-            return kl_fail(err, KL_E_TOO_LARGE, "too many messages go to the dead-letter topic at once");
+            return kl_fail(err, KL_E_TOO_LARGE, "too many messages for the dead-letter topic in one request");
         }
         add_op(f, (struct kl_topic_op){.kind = KL_TOPIC_PUBLISH,
                       .topic = f->dead_letter,
@@ -419,7 +420,9 @@ void kl__topics_give_up(struct kl_engine *e) {
         struct kl_topic *t = kl_cat_topic_at(cat, i);
         struct kl_err err;
         if (give_up(e, t, &err) != KL_OK && !e->stopping) {
-            kl_log_warn("topic", "messages that %.*s has given up stay there: %s", KL_FMT(t->qualified), err.msg);
+            kl_log_warn("topic",
+                "could not process the messages of topic \"%.*s\" that reached their delivery limit: %s",
+                KL_FMT(t->qualified), err.msg);
         }
     }
     kl_cat_release(cat);
@@ -440,11 +443,12 @@ static enum kl_rc find_place(
         return kl_topic_offset_at(e->topics, s->topic, partition, s->time_us / 1000, ret, err);
     case KL_FROM_OFFSET:
         *ret = s->offset;
-        return s->offset <= at.end
-                   ? KL_OK
-                   : kl_fail(err, KL_E_INVALID_INPUT, "Partition %u of topic '%.*s' ends at offset %llu, before %llu",
-                         partition, KL_FMT(s->topic->qualified), (unsigned long long)at.end,
-                         (unsigned long long)s->offset);
+        if (s->offset > at.end) {
+            return kl_fail(err, KL_E_INVALID_INPUT,
+                "partition %u of topic \"%.*s\" ends at offset %llu, before offset %llu", partition,
+                KL_FMT(s->topic->qualified), (unsigned long long)at.end, (unsigned long long)s->offset);
+        }
+        return KL_OK;
     default:
         *ret = at.end;
         return KL_OK;
@@ -476,8 +480,8 @@ enum kl_rc kl__topic_seek(struct kl_engine *e, const struct kl__seek *s, struct 
         }
     }
     if (rc == KL_OK && f.n == 0) {
-        rc =
-            kl_fail(err, KL_E_NOT_FOUND, "Topic '%.*s' has no partition %d", KL_FMT(s->topic->qualified), s->partition);
+        rc = kl_fail(
+            err, KL_E_NOT_FOUND, "topic \"%.*s\" has no partition %d", KL_FMT(s->topic->qualified), s->partition);
     }
     rc = rc == KL_OK ? commit_ops(e, f.ops, f.n, err) : rc;
     free(f.ops);

@@ -77,7 +77,7 @@ static enum kl_rc put_message(void *ctx, const struct kl_message *m, struct kl_e
     kl_buf_lstr(b, m->key);
     kl_buf_lstr(b, m->payload);
     kl_buf_lstr(b, m->types);
-    return b->failed ? kl_fail(err, KL_E_TOO_LARGE, "the messages are too large for one answer") : KL_OK;
+    return b->failed ? kl_fail(err, KL_E_TOO_LARGE, "the messages are too large for one response") : KL_OK;
 }
 
 static void put_outcome(struct kl_buf *b, const struct kl_topic_request *x, const struct kl__topic_wait *wait) {

@@ -173,7 +173,7 @@ static enum kl_rc take_messages(struct topic_run *r, struct kl_arena *arena) {
     KL_TRY(check_topic(r));
     KL_TRY(kl__topic_may_consume(r->e, x->session, x->group, arena, &acts_for, &x->err));
     if (is_cancelled(x)) { /* a disconnected client must not acquire leases */
-        return kl_fail(&x->err, KL_E_CANCELLED, "the client has gone");
+        return kl_fail(&x->err, KL_E_CANCELLED, "the client has disconnected");
     }
     if (!refresh_topic(r)) {
         return kl_fail(&x->err, KL_E_NOT_FOUND, "Topic '%.*s' does not exist", KL_FMT(x->topic));

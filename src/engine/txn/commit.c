@@ -141,7 +141,7 @@ static enum kl_rc commit_partition(
     now.batch = s->batch;
     bool has_owners = p->table->type != KL_TABLE_SHARED || p->table->options.owner_column != 0;
     if (has_owners && kl__is_erased_since(ws->e, p->user, ws->begun_ns)) {
-        return kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' was dropped", KL_FMT(p->user));
+        return kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(p->user));
     }
     if (kl__cold_any(ws->e, p->table->id)) {
         KL_TRY(kl__flush_watermark(s, &now, &upto, err));
@@ -195,7 +195,7 @@ static void tell_partitions(const struct kl__workspace *ws, struct kl__writer *w
 static enum kl_rc check_lead(const struct kl__workspace *ws, struct kl_err *err) {
     if (ws->first_id != ws->e->first_id) {
         return kl_fail(err, KL_E_CONFLICT,
-            "could not serialize access: another server has led the cluster meanwhile; begin the transaction again");
+            "could not serialize access: the cluster's leader changed during the transaction; retry the transaction");
     }
     return KL_OK;
 }

@@ -56,7 +56,7 @@ enum kl_rc kl__workspace_watch(struct kl__workspace *ws, uint32_t table, bool no
         ws->watches = b.watch;
     } else {
         free(b.watch);
-        kl_fail(err, rc, "the server is overloaded or stopping, try again");
+        kl_fail(err, rc, "the server is overloaded or shutting down; try again");
     }
     kl__wait_deinit(&b.wait);
     return rc;
@@ -83,8 +83,8 @@ struct fitting {
 
 static enum kl_rc fail_unfit(const struct kl_table *t, struct kl_err *err) {
     return kl_fail(err, KL_E_CONFLICT,
-        "could not serialize access: others have written a row that does not fit the new definition of table %s; begin "
-        "the transaction again",
+        "could not serialize access: another transaction has written a row that violates the new definition of table "
+        "%s; retry the transaction",
         t->qualified.ptr);
 }
 

@@ -166,9 +166,9 @@ enum kl_rc kl__open_begin(
     free_all(old);
     if (!room) {
         free_txn(t);
-        kl_fail(err, KL_E_RATE_LIMIT, "there are too many open transactions of user '%.*s' (at most %u)", KL_FMT(actor),
+        kl_fail(err, KL_E_RATE_LIMIT, "user \"%.*s\" has too many open transactions (at most %u)", KL_FMT(actor),
             e->o.max_open_transactions);
-        kl_err_hint(err, "Try again when one has ended, or allow more: execution.max_open_transactions.");
+        kl_err_hint(err, "Try again when one has ended, or increase execution.max_open_transactions.");
         return KL_E_RATE_LIMIT;
     }
     kl__running_enter(e->txns, &t->entry.running);
@@ -186,12 +186,12 @@ enum kl_rc kl__open_take(
         t = t->next;
     }
     if (t == NULL) {
-        rc = kl_fail(err, KL_E_NOT_FOUND, "Transaction '%.*s' is not open: it has ended, or is another user's",
+        rc = kl_fail(err, KL_E_NOT_FOUND, "transaction \"%.*s\" is not open: it has ended or belongs to another user",
             KL_FMT(kl_slice(id.ptr, KL_MIN(id.len, sizeof(t->id)))));
     } else if (t->state == KL__OPEN_TIMED_OUT) {
-        rc = kl_fail(err, KL_E_EXEC, "Transaction '%s' was idle for too long and has been rolled back", t->id);
+        rc = kl_fail(err, KL_E_EXEC, "transaction \"%s\" was idle for too long and has been rolled back", t->id);
     } else if (t->taken) {
-        rc = kl_fail(err, KL_E_OVERLOADED, "another request is running in transaction '%s', try again", t->id);
+        rc = kl_fail(err, KL_E_OVERLOADED, "another request is running in transaction \"%s\"; try again", t->id);
     } else {
         t->taken = true;
         t->locker.idle_since_ns = 0;
@@ -226,8 +226,9 @@ void kl__open_give_back(struct kl__open_txn *t) {
 enum kl_rc kl__open_charge(struct kl__open_txn *t, struct kl_err *err) {
     size_t now = kl__workspace_bytes(t->ws);
     if (now > t->batch_bytes && !kl_charge_add(&t->charge, now - t->batch_bytes)) {
-        return kl_fail(err, KL_E_TOO_LARGE,
-            "the transaction changes more than there is memory for beside others; change fewer rows in one");
+        kl_fail(err, KL_E_TOO_LARGE, "the transaction's changes exceed the memory available for long writes");
+        kl_err_hint(err, "Change fewer rows in one transaction.");
+        return KL_E_TOO_LARGE;
     }
     if (now < t->batch_bytes) {
         kl_charge_sub(&t->charge, t->batch_bytes - now);
@@ -241,7 +242,7 @@ enum kl_rc kl__open_charge(struct kl__open_txn *t, struct kl_err *err) {
 enum kl_rc kl__open_drop_on_commit(struct kl__open_txn *t, uint32_t table, struct kl_err *err) {
     if (t->n_dropped == KL_LEN(t->dropped)) {
         return kl_fail(
-            err, KL_E_TOO_LARGE, "a transaction makes at most %zu tables that are ON COMMIT DROP", KL_LEN(t->dropped));
+            err, KL_E_TOO_LARGE, "a transaction can create at most %zu tables with ON COMMIT DROP", KL_LEN(t->dropped));
     }
     t->dropped[t->n_dropped++] = table;
     return KL_OK;
@@ -253,8 +254,9 @@ enum kl_rc kl__open_savepoint(struct kl__open_txn *t, struct kl_slice name, stru
         n++;
     }
     if (n >= KL__SAVEPOINTS_MAX) {
-        return kl_fail(
-            err, KL_E_TOO_LARGE, "a transaction has at most %d savepoints; RELEASE some", KL__SAVEPOINTS_MAX);
+        kl_fail(err, KL_E_TOO_LARGE, "a transaction can have at most %d savepoints", KL__SAVEPOINTS_MAX);
+        kl_err_hint(err, "Use RELEASE to discard savepoints that are no longer needed.");
+        return KL_E_TOO_LARGE;
     }
     struct kl__open_savepoint *s = kl_xcalloc(1, sizeof(*s));
     s->name = kl_xcalloc(1, name.len + 1);

@@ -80,11 +80,11 @@ void kl__workspace_free(struct kl__workspace *ws) {
 
 enum kl_rc kl__workspace_error(const struct kl__workspace *ws, enum kl_rc rc, struct kl_err *err) {
     const struct kl_charge *c = ws->writer.drain.charge;
-    return rc == KL_OK || rc == KL_E_CANCELLED || c == NULL || c->refused == 0
-               ? rc
-               : kl_fail(err, KL_E_TOO_LARGE,
-                     "the statement changes more than there is memory for beside other long ones; change fewer rows at "
-                     "a time");
+    if (rc == KL_OK || rc == KL_E_CANCELLED || c == NULL || c->refused == 0) {
+        return rc;
+    }
+    return kl_fail(err, KL_E_TOO_LARGE,
+        "the statement's changes exceed the memory available for long writes; change fewer rows at a time");
 }
 
 /* ---- snapshots ---- */

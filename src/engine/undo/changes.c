@@ -18,8 +18,9 @@ void kl__undo_deinit(struct kl__undo *u) {
 }
 
 enum kl_rc kl__undo_no_room(struct kl__undo *u) {
-    kl_fail(u->err, KL_E_TOO_LARGE, "the changes have more rows than fit into memory");
-    kl_err_hint(u->err, "Undo fewer at a time, the newest first: UNDO ALL BY TOKEN .. SINCE takes a moment.");
+    kl_fail(u->err, KL_E_TOO_LARGE, "the changed rows do not fit in memory");
+    kl_err_hint(u->err,
+        "Undo fewer changes at a time, starting with the newest. UNDO ALL BY TOKEN .. SINCE accepts a timestamp.");
     return KL_E_TOO_LARGE;
 }
 
@@ -91,7 +92,7 @@ static enum kl_rc visit_by_id(struct kl__undo *u, struct kl__history_reader *h, 
     }
     if (u->ws != NULL && !is_own_token(s, &c)) {
         return kl_fail(u->err, KL_E_PERMISSION_DENIED,
-            "Change %lld was not made by this token: an agent undoes its own changes alone", (long long)c.id);
+            "change %lld was not made by this token: an agent can undo only its own changes", (long long)c.id);
     }
     *found = true;
     return visit(u, h, &c);
@@ -110,10 +111,11 @@ static enum kl_rc check_token_exists(struct kl__undo *u) {
     if (rc != KL_OK) {
         return rc == KL_E_EXISTS ? KL_OK : rc;
     }
-    kl_fail(u->err, KL_E_NOT_FOUND, "User '%.*s' has no token '%.*s', and no changes of a dropped one to undo",
+    kl_fail(u->err, KL_E_NOT_FOUND,
+        "user \"%.*s\" has no token \"%.*s\", and no changes to undo from a dropped token of that name",
         KL_FMT(s->user), KL_FMT(kl_utf8_cut(u->call->plan->token, KL_AGENT_NAME_MAX)));
-    kl_err_hint(u->err, "system.tokens lists them.%s",
-        s->role >= KL_ROLE_SERVICE ? " For that of another user: EXECUTE AS USER 'alice' (UNDO ...)." : "");
+    kl_err_hint(u->err, "See system.tokens for the existing tokens.%s",
+        s->role >= KL_ROLE_SERVICE ? " For another user's token, use EXECUTE AS USER 'alice' (UNDO ...)." : "");
     return KL_E_NOT_FOUND;
 }
 
@@ -140,9 +142,10 @@ enum kl_rc kl__undo_each_change(struct kl__undo *u, kl__undo_visit *visit) {
         return check_token_exists(u);
     }
     if (!found) {
-        kl_fail(u->err, KL_E_NOT_FOUND, "Change %lld not found", (long long)call->plan->change);
-        kl_err_hint(u->err, "system.changes lists those that are kept. A change goes when it is older than the HISTORY "
-                            "of its tables, or when they are dropped.");
+        kl_fail(u->err, KL_E_NOT_FOUND, "change %lld not found", (long long)call->plan->change);
+        kl_err_hint(u->err,
+            "See system.changes for the available changes. A change is removed when it is older than the HISTORY "
+            "of its tables, or when they are dropped.");
         return KL_E_NOT_FOUND;
     }
     return KL_OK;

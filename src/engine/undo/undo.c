@@ -101,7 +101,7 @@ static enum kl_rc find_row(
     r->of = t;
     if (rc == KL_E_TYPE) {
         kl_err_clear(u->err);
-        r->skipped = "the row does not fit the primary key that the table has got since";
+        r->skipped = "the row does not fit the table's current primary key";
         return KL_OK;
     }
     r->identity = kl_arena_dup(&u->arena, kl_key_view(&identity));
@@ -210,7 +210,8 @@ static enum kl_rc read_current(struct kl__undo *u, struct kl__undo_row *r) {
     }
     rc = kl__dml_get_row(d, now.seq, &now.bytes);
     if (rc == KL_E_NOT_FOUND) {
-        return kl_fail(u->err, KL_E_CORRUPT, "primary key entry of table %s points nowhere", d->t->qualified.ptr);
+        return kl_fail(
+            u->err, KL_E_CORRUPT, "primary key entry of table %s points to a missing row", d->t->qualified.ptr);
     }
     return rc == KL_OK ? keep_version(u, now, &r->now) : rc;
 }
@@ -275,11 +276,11 @@ static enum kl_rc decide_row(struct kl__undo *u, struct kl__undo_row *r) {
         r->is_written = true;
     } else if (!is_untouched || r->has_gap) {
         if (is_back && !r->has_gap) {
-            r->skipped = "it is as before already";
+            r->skipped = "the row already has its earlier values";
         } else if (r->now.bytes.len > 0) {
-            r->skipped = "it was changed since";
+            r->skipped = "the row has since been changed";
         } else {
-            r->skipped = "it was deleted since";
+            r->skipped = "the row has since been deleted";
         }
     }
     return KL_OK;
@@ -339,7 +340,7 @@ static enum kl_rc send_outcomes(struct kl__undo *u) {
         } else if (r->now.bytes.len == 0) {
             outcome = "returned";
         }
-        const char *detail = r->has_gap ? "back to an edit by somebody else; earlier changes stay" : "";
+        const char *detail = r->has_gap ? "reverted only to an intervening edit; earlier changes are kept" : "";
         if (r->skipped != NULL || r->is_written) {
             key_bytes += r->key.len;
             struct kl_slice key = key_bytes <= KEYS_BYTES ? r->key : KL_SLICE_NONE;
@@ -353,7 +354,7 @@ static enum kl_rc send_outcomes(struct kl__undo *u) {
     }
     for (const struct kl__undo_table *t = u->tables; t != NULL; t = t->next) {
         if (t->n_refused > 0) {
-            const char *why = t->refusal != NULL ? t->refusal : "ALTER TABLE has written all rows anew since";
+            const char *why = t->refusal != NULL ? t->refusal : "ALTER TABLE has since rewritten all rows";
             const char *detail = kl_arena_printf(&u->arena, "%llu row(s): %s", (unsigned long long)t->n_refused, why);
             if (detail == NULL) {
                 return kl__undo_no_room(u);

@@ -126,7 +126,7 @@ static enum kl_rc check_parents(struct kl__undo *u, struct kl__undo_row *r) {
         bool is_new = has_own_values(&ref, ref.cols, t->b, r->now.bytes.len > 0 ? t->a : NULL, vals);
         enum kl_rc rc = is_new ? find_parent(&t->dml, &ref, vals) : KL_OK;
         if (rc == KL_E_NOT_FOUND) {
-            return kl_fail(u->err, KL_E_CONSTRAINT, "the row of %s that it references is gone (foreign key \"%s\")",
+            return kl_fail(u->err, KL_E_CONSTRAINT, "the referenced row of %s no longer exists (foreign key \"%s\")",
                 ref.parent->qualified.ptr, ref.key->name);
         }
         KL_TRY(rc);
@@ -148,7 +148,7 @@ static enum kl_rc keep_parent(void *ctx, const struct kl__key_value *value, int6
     const struct orphan_search *s = ctx;
     (void)seq;
     return kl__undo_skip(s->u, KL_CONTAINER_OF(value, const struct lost_value, value)->row,
-        kl_fail(s->u->err, KL_E_CONSTRAINT, "rows of %s still reference it (foreign key \"%s\")",
+        kl_fail(s->u->err, KL_E_CONSTRAINT, "rows of %s still reference this row (foreign key \"%s\")",
             s->ref.child->qualified.ptr, s->ref.key->name));
 }
 

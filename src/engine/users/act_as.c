@@ -28,10 +28,10 @@ enum kl_rc kl_engine_act_as(
         return rc;
     }
     if (!exists) { /* rows written for an unknown user could never be read */
-        kl_fail(err, KL_E_NOT_FOUND, "EXECUTE AS USER: user '%.*s' %s", KL_FMT(target),
+        kl_fail(err, KL_E_NOT_FOUND, "EXECUTE AS USER: user \"%.*s\" %s", KL_FMT(target),
             dropped ? "was dropped" : "does not exist");
         if (!dropped && memchr(target.ptr, '@', target.len) != NULL) {
-            kl_err_hint(err, "It takes the user's id, not the address: system.users has both.");
+            kl_err_hint(err, "Specify the user id, not the email address. system.users lists both.");
         }
         return KL_E_NOT_FOUND;
     }

@@ -95,7 +95,7 @@ static enum kl_rc decode_record(
     ret->ip = get_optional(&v, flags & HAS_IP);
     ret->subject = get_optional(&v, flags & HAS_SUBJECT);
     if (k.failed || v.failed || k.ptr != k.end || v.ptr != v.end || format != FORMAT) {
-        return kl_fail(err, KL_E_CORRUPT, "a record of the audit log is damaged");
+        return kl_fail(err, KL_E_CORRUPT, "an audit log record is corrupt");
     }
     return KL_OK;
 }
@@ -139,8 +139,9 @@ static void free_posted(struct posted *p) {
 static void note_leader(struct kl_engine *engine, const struct kl__audit_entry *e) {
     const struct kl_slice texts[] = {e->actor, e->action, e->target, e->details, e->ip, e->subject};
     struct kl_buf b = {0};
-    kl_autofree char *lost = kl_xprintf("%.*s of %.*s by %.*s is recorded here alone, not in system.audit_log",
-        KL_FMT(e->action), KL_FMT(e->target), KL_FMT(e->actor));
+    kl_autofree char *lost =
+        kl_xprintf("%.*s of %.*s by %.*s is recorded only in this server log, not in system.audit_log",
+            KL_FMT(e->action), KL_FMT(e->target), KL_FMT(e->actor));
     for (size_t i = 0; i < KL_LEN(texts); i++) {
         kl_buf_lstr(&b, texts[i]);
     }
@@ -271,7 +272,7 @@ void kl__audit_post(struct kl_engine *e, const struct kl__audit_entry *entry) {
     }
     p->cmd = (struct kl__cmd){.engine = e, .shard = KL_SHARD_META, .apply = apply_posted, .finish = finish_posted};
     if (kl__cmd_post(&p->cmd) != KL_OK) {
-        kl_log_error(TARGET, "%.*s was not recorded: the server is overloaded or stopping", KL_FMT(entry->action));
+        kl_log_error(TARGET, "%.*s was not recorded: the server is overloaded or shutting down", KL_FMT(entry->action));
         free_posted(p);
     }
 }
@@ -464,7 +465,7 @@ static enum kl_rc note_act(void *ctx, const struct kl__audit_entry *e, struct kl
         .target = kl_arena_dup(&f->arena, e->target),
         .subject = kl_arena_dup(&f->arena, e->subject)};
     if (bare.action.ptr == NULL || bare.target.ptr == NULL || (e->subject.len > 0 && bare.subject.ptr == NULL)) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the audit log has too much about one user");
+        return kl_fail(err, KL_E_TOO_LARGE, "the audit log has too many entries for one user");
     }
     KL_GROW(f->entries, f->cap, f->n + 1);
     f->entries[f->n++] = bare;
@@ -528,6 +529,6 @@ void kl__audit_sweep(struct kl_engine *e) {
         rc = kl__remove_ranges(e, KL_SHARD_META, &old, 1, &err);
     }
     if (rc != KL_OK) {
-        kl_log_error(TARGET, "old entries stay for now: %s", err.msg);
+        kl_log_error(TARGET, "could not remove old entries: %s", err.msg);
     }
 }

@@ -62,7 +62,7 @@ struct step {
 };
 
 static enum kl_rc check_stop(const struct erase *x, struct kl_err *err) {
-    return *kl__job_stop(x->job) ? kl_fail(err, KL_E_CANCELLED, "the erasure was stopped") : KL_OK;
+    return *kl__job_stop(x->job) ? kl_fail(err, KL_E_CANCELLED, "the erasure was canceled") : KL_OK;
 }
 
 static enum kl_rc run_step(struct erase *x, uint16_t shard,
@@ -142,7 +142,7 @@ static enum kl_rc parse_key(struct kl_slice key, uint32_t *ret_table, struct kl_
     struct kl_scope scope;
     struct kl_slice rest;
     enum kl_rc rc = kl_key_parse(key, &scope, ret_table, &rest);
-    return rc == KL_OK ? KL_OK : kl_fail(err, rc, "a key is damaged");
+    return rc == KL_OK ? KL_OK : kl_fail(err, rc, "a key in the store is corrupt");
 }
 
 static enum kl_rc count_row(struct erase *x, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
@@ -173,7 +173,7 @@ static enum kl_rc with_segment(
     }
     kl_arena_init(&arena, SEGMENT_BYTES);
     enum kl_rc rc = kl_segment_decode(value, kl_key_row_seq(key), &arena, &s);
-    rc = rc == KL_OK ? visit(x, &s, err) : kl_fail(err, rc, "the record of a segment is damaged");
+    rc = rc == KL_OK ? visit(x, &s, err) : kl_fail(err, rc, "the record of a segment is corrupt");
     kl_arena_deinit(&arena);
     return rc;
 }
@@ -460,7 +460,8 @@ static enum kl_rc erase_members(struct erase *x, struct kl_buf *left, struct kl_
         left->len = storages;
         rc = kl__erasure_ask_members(x->engine, &q, left, err);
     }
-    return rc == KL_OK && x->garbage_stays ? kl_fail(err, KL_E_IO, "a server was away while files were removed") : rc;
+    return rc == KL_OK && x->garbage_stays ? kl_fail(err, KL_E_IO, "a node was offline while files were being removed")
+                                           : rc;
 }
 
 /* Runs steps 6 and 7, and stores the storages and nodes that are still outstanding in the erasure record. Returns the

@@ -21,14 +21,14 @@
 #define STORED_MS 10000
 #define LOG_MS 3000
 #define SERVER "server "
-#define WAITS "The erasure waits for "
+#define WAITS "the erasure is waiting for "
 
 /* ---- on every node ---- */
 
 /* Returns KL_E_NOT_FOUND unless the user is currently being erased. A request from a deposed leader may name a user id
  * that has since been reused. */
 static enum kl_rc check_under_way(struct kl_engine *e, const struct kl__erasure_step *q, struct kl_err *err) {
-    return kl__is_erased(e, q->user) ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "no erasure of this user is under way");
+    return kl__is_erased(e, q->user) ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "no erasure of this user is in progress");
 }
 
 static void drop_copy(void *ctx, const char *storage_id, const char *path) {
@@ -102,7 +102,7 @@ static enum kl_rc answer_step(
     uint64_t stored = kl_read_le64(&r);
     q.user = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
     if (r.failed || (q.kind != KL__ERASE_STORE && q.kind != KL__ERASE_LOG) || q.index > stored) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "the question cannot be read");
+        return kl_fail(err, KL_E_INVALID_INPUT, "malformed erasure request");
     }
     KL_TRY(kl_user_id_check(q.user, err));
     kl_pool_wait_begin();
@@ -124,8 +124,8 @@ static void name_server(struct kl_buf *list, unsigned node) {
 bool kl__erasure_is_server(struct kl_slice item) { return kl_slice_starts_with(item, KL_S(SERVER)); }
 
 enum kl_rc kl__erasure_fail_waiting(struct kl_slice outstanding, struct kl_err *err) {
-    return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE,
-        WAITS "%.*s, and goes on when that is back or removed from the cluster", KL_FMT(outstanding));
+    return kl_fail(
+        err, KL_E_CLUSTER_UNAVAILABLE, WAITS "%.*s to reconnect or be removed from the cluster", KL_FMT(outstanding));
 }
 
 enum kl_rc kl__erasure_ask_members(

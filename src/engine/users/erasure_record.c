@@ -90,7 +90,7 @@ static enum kl_rc decode_record(struct kl_slice key, struct kl_slice rec, struct
     }
     if (k.failed || v.failed || v.ptr != v.end || format != FORMAT || ret->user.len == 0 ||
         ret->user.len > KL_USER_ID_MAX) {
-        return kl_fail(err, KL_E_CORRUPT, "a record of an erasure is damaged");
+        return kl_fail(err, KL_E_CORRUPT, "the record of an erasure is corrupt");
     }
     memcpy(ret->digest, digest.ptr, sizeof(ret->digest));
     return KL_OK;
@@ -157,7 +157,7 @@ void kl__erasure_forget(struct kl_engine *e, struct kl_batch *batch, const struc
     struct kl__erasure x;
     struct kl_err err;
     if (kl__erasure_read(e, job->subject, &kl__writer_current()->scratch, &x, &err) != KL_OK) {
-        kl_log_error(TARGET, "an erasure has no record: %s", err.msg);
+        kl_log_error(TARGET, "could not read the record of an erasure: %s", err.msg);
         return;
     }
     x.state = KL__ERASURE_DONE;
@@ -228,7 +228,7 @@ void kl__erasure_go(struct kl_engine *e, const struct kl__erasure *x) {
         .parameters = kl_buf_view(&parameters),
         .key = kl_slice_str(key)};
     if (!kl__job_adopt(e->jobs, id, &r)) {
-        kl_log_warn(TARGET, "too many jobs wait: the erasure of a user begins later");
+        kl_log_warn(TARGET, "the erasure of a user is postponed, because too many jobs are queued");
     }
     kl_buf_deinit(&parameters);
 }
@@ -304,7 +304,7 @@ void kl__erasures_sweep(struct kl_engine *e) {
         rc = kl__erasures_each(e, go_on, e, &err);
     }
     if (rc != KL_OK) {
-        kl_log_error(TARGET, "dropped users stay for now: %s", err.msg);
+        kl_log_error(TARGET, "could not start erasing dropped users: %s", err.msg);
     }
     free(d.users);
     kl_arena_deinit(&d.arena);

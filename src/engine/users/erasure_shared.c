@@ -296,7 +296,7 @@ static enum kl_rc erase_rows(struct erasing *x, struct kl_err *err) {
         fruitless += x->live.n >= before && x->live.n < FOUND_MAX;
         KL_TRY(write_rows(x, err));
     }
-    return kl_fail(err, KL_E_CONFLICT, "others keep writing rows of this user");
+    return kl_fail(err, KL_E_CONFLICT, "could not erase the user's rows, because other transactions keep writing them");
 }
 
 static enum kl_rc erase_owned(struct erasing *x, const struct kl_table *t, struct kl_err *err) {

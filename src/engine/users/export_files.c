@@ -122,7 +122,7 @@ enum kl_rc kl__export_submit(
         key[sizeof(KL__EXPORT_KEY) + KL_USER_ID_MAX];
     struct kl_buf parameters = {0};
     if (e->o.exports_dir == NULL) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "this server has no folder for exports");
+        return kl_fail(err, KL_E_UNSUPPORTED, "this server has no export directory");
     }
     time_t s = (time_t)(kl_clock_wall_us() / 1000000);
     struct tm t;
@@ -130,8 +130,8 @@ enum kl_rc kl__export_submit(
     strftime(stamp, KL__EXPORT_STAMP_LEN + 1, "%Y%m%d-%H%M%S", &t);
     if (kl__exports_each(e, user, made_today, stamp) == KL_E_EXISTS) {
         return kl_fail(err, KL_E_EXISTS,
-            "Your data was exported today already. Use SHOW EXPORT to get the download link; another export is "
-            "possible tomorrow (UTC)");
+            "your data was already exported today; use SHOW EXPORT to get the download link, or export again tomorrow "
+            "(UTC)");
     }
     snprintf(subject, sizeof(subject), "%s %.*s", stamp, KL_FMT(user));
     snprintf(key, sizeof(key), KL__EXPORT_KEY "%.*s", KL_FMT(user));
@@ -145,7 +145,8 @@ enum kl_rc kl__export_submit(
     enum kl_rc rc = kl__job_submit(e, &r, ret_id, err);
     kl_buf_deinit(&parameters);
     if (rc == KL_E_EXISTS) {
-        return kl_fail(err, rc, "An export of your data is queued or running already. Use SHOW EXPORT to check status");
+        return kl_fail(
+            err, rc, "an export of your data is already queued or running; use SHOW EXPORT to check its status");
     }
     return rc;
 }
@@ -162,7 +163,7 @@ enum kl_rc kl__export_put(const char *file, const char *path, struct kl_err *err
     kl_autofree char *folder = kl_xprintf("%.*s", (int)(strrchr(path, '/') - path), path);
     KL_TRY(kl_dir_make(folder, 0700, err));
     if (rename(file, path) != 0) {
-        return kl_fail(err, KL_E_IO, "an export cannot take its place: %s", strerror(errno));
+        return kl_fail(err, KL_E_IO, "could not move the export file into place: %s", strerror(errno));
     }
     KL_TRY(kl_file_sync_name(path, err));
     return kl_file_sync_name(folder, err);
@@ -222,7 +223,7 @@ enum kl_rc kl__exports_remove(struct kl_engine *e, struct kl_slice user, struct 
     enum kl_rc rc = folder_of(e, user, &folder, err);
     if (rc == KL_OK && kl_path_exists(folder.data)) {
         rc = kl_dir_remove(folder.data);
-        rc = rc == KL_OK ? rc : kl_fail(err, KL_E_IO, "the exports of a user cannot be removed from %s", folder.data);
+        rc = rc == KL_OK ? rc : kl_fail(err, KL_E_IO, "could not remove the user's exports from \"%s\"", folder.data);
     }
     kl_buf_deinit(&folder);
     return rc;
@@ -230,7 +231,7 @@ enum kl_rc kl__exports_remove(struct kl_engine *e, struct kl_slice user, struct 
 
 static void remove_old(const char *path, const struct kl__export_file *f, int64_t before_us) {
     if (f->created_us < before_us && unlink(path) != 0) {
-        kl_log_warn(TARGET, "%s is older than exports are kept and cannot be removed", path);
+        kl_log_warn(TARGET, "could not remove expired export \"%s\"", path);
     }
 }
 

@@ -89,7 +89,7 @@ static void note_files(struct export *x, const struct kl_val *row) {
 static enum kl_rc read_own_row(struct export *x, struct kl_val *row, struct kl_err *err) {
     do {
         if (x->n_read++ % LOOK_EVERY == 0 && (*kl__job_stop(x->job) || kl__is_erased(x->engine, x->user))) {
-            return kl_fail(err, KL_E_CANCELLED, "the export was stopped");
+            return kl_fail(err, KL_E_CANCELLED, "the export was canceled");
         }
         kl_arena_reset(&x->arena);
         KL_TRY(x->from->next(x->from, row, err));

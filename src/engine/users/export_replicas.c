@@ -28,7 +28,7 @@ static enum kl_rc read_rest(
     *ret = (struct kl__export_file){.user = kl_slice(rest, slash != NULL ? (size_t)(slash - rest) : 0)};
     if (slash == NULL || e->o.exports_dir == NULL || kl_user_id_check(ret->user, NULL) != KL_OK ||
         !kl__export_read_name(slash + 1, ret)) {
-        return kl_fail(err, KL_E_NOT_FOUND, "there is no such export");
+        return kl_fail(err, KL_E_NOT_FOUND, "export not found");
     }
     *ret_path = kl__export_place(e, ret->user, slash + 1);
     return KL_OK;
@@ -80,14 +80,14 @@ enum kl_rc kl__export_spread(
         return KL_OK;
     }
     kl_autofree char *name = kl_xprintf(KIND "%.*s%s", KL_FMT(user), strrchr(path, '/'));
-    kl_fail(&why, KL_E_IO, "the others do not answer");
+    kl_fail(&why, KL_E_IO, "the other nodes are not responding");
     kl__peers_look(e, &p);
     for (size_t i = 0; i < p.n; i++) {
         const struct kl__peer *m = &p.list[i];
         replicas += m->reachable && kl__peer_ask(e, m->node, name, KL_SLICE_NONE, stop, &why) == KL_OK && m->votes;
     }
     if (replicas < p.majority) {
-        return kl_fail(err, KL_E_IO, "the export has not reached a majority of the servers: %s", why.msg);
+        return kl_fail(err, KL_E_IO, "could not replicate the export to a quorum of nodes: %s", why.msg);
     }
     return KL_OK;
 }
@@ -155,7 +155,7 @@ static enum kl_rc open_export(void *ctx, const char *rest, int *ret_fd, struct k
     *ret_fd = open(path, O_RDONLY | O_CLOEXEC);
     if (*ret_fd < 0) {
         return kl_fail(
-            err, errno == ENOENT ? KL_E_NOT_FOUND : KL_E_IO, "an export cannot be read: %s", strerror(errno));
+            err, errno == ENOENT ? KL_E_NOT_FOUND : KL_E_IO, "could not open the export file: %s", strerror(errno));
     }
     return KL_OK;
 }

@@ -49,7 +49,7 @@ static enum kl_rc internal_error(struct kl_auth_op *op, enum kl_rc rc) {
     op->rc = rc;
     op->code = rc == KL_E_OVERLOADED ? "overloaded" : "internal_error";
     if (op->err.msg[0] == '\0') {
-        kl_fail(&op->err, rc, "%s", rc == KL_E_OVERLOADED ? "the server is overloaded, try again" : "internal error");
+        kl_fail(&op->err, rc, "%s", rc == KL_E_OVERLOADED ? "the server is overloaded; try again" : "internal error");
     }
     return rc;
 }
@@ -153,7 +153,7 @@ static enum kl_rc apply_setup(struct op_run *r, struct kl__shard *s, struct kl_a
     struct kl_user root, old;
     KL_TRY(kl_user_get_in_batch(s->batch, KL_S("root"), arena, &root, &r->cmd.err));
     if (root.password_hash.len > 0) {
-        return refuse_login(op, KL_E_EXISTS, "already_configured", "The server is already set up: root has a password");
+        return refuse_login(op, KL_E_EXISTS, "already_configured", "the server is already set up: root has a password");
     }
     enum kl_rc rc = kl_user_get_in_batch(s->batch, op->user, arena, &old, &r->cmd.err);
     if (rc == KL_OK) {
@@ -184,7 +184,8 @@ static enum kl_rc apply_refresh(struct op_run *r, struct kl__shard *s) {
     struct kl_err err;
     enum kl_rc rc = kl_refresh_use(r->e->o.tokens, s->batch, &r->claims[0], &r->used_s, &err);
     if (rc == KL_E_INVALID_CREDENTIALS) {
-        kl_log_warn("auth", "user '%.*s': a refresh token came that had been used or whose session had ended",
+        kl_log_warn("auth",
+            "user \"%.*s\" presented a refresh token that was already used or whose session was revoked",
             KL_FMT(r->claims[0].subject));
         refuse_login(r->op, rc, "unauthorized", "%s", err.msg);
         return KL_OK;
@@ -217,7 +218,7 @@ static void op_applied(struct kl_task *t) {
     struct op_run *r = KL_CONTAINER_OF(c, struct op_run, cmd);
     if (c->rc == KL_E_DISK_FULL && r->op->kind == KL_AUTH_LOGIN) {
         /* reads still work on a full disk, so logins must work too */
-        kl_log_warn("auth", "user '%.*s' has logged in, and the disk is too full to record it", KL_FMT(r->op->user));
+        kl_log_warn("auth", "could not record the login of user \"%.*s\": the disk is full", KL_FMT(r->op->user));
         c->rc = KL_OK;
     }
     if (c->rc != KL_OK && r->op->rc == KL_OK) {
@@ -254,7 +255,7 @@ static enum kl_rc may_guess(
     struct kl_engine *e, const struct kl__attempt *a, unsigned *ret_wait_s, struct kl_err *err) {
     *ret_wait_s = kl_guesses_wait(e->guesses, a->address, a->account, kl_clock_mono_ns());
     if (*ret_wait_s > 0) {
-        return kl_fail(err, KL_E_RATE_LIMIT, "Too many wrong passwords. Try again in %u second%s.", *ret_wait_s,
+        return kl_fail(err, KL_E_RATE_LIMIT, "too many wrong passwords; try again in %u second%s", *ret_wait_s,
             *ret_wait_s == 1 ? "" : "s");
     }
     return KL_OK;
@@ -307,7 +308,7 @@ static enum kl_rc check_login(struct op_run *r) {
         kl_scram_add(op->password, r->hash);
     }
     if (rc != KL_OK && open && !op->loopback) {
-        return refuse_login(op, KL_E_REMOTE_ACCESS_DENIED, "forbidden", "Remote access denied: root has no password");
+        return refuse_login(op, KL_E_REMOTE_ACCESS_DENIED, "forbidden", "remote access denied: root has no password");
     }
     if (rc != KL_OK) {
         return refuse_login(op, rc, rc == KL_E_RATE_LIMIT ? "rate_limited" : "unauthorized", "%s", err.msg);
@@ -321,11 +322,11 @@ static enum kl_rc hash_setup(struct op_run *r) {
     const struct kl_password_policy *p = &r->e->o.passwords;
     struct kl_err err;
     if (!kl_engine_needs_setup(r->e)) {
-        return refuse_login(op, KL_E_EXISTS, "already_configured", "The server is already set up");
+        return refuse_login(op, KL_E_EXISTS, "already_configured", "the server is already set up");
     }
     if (kl_slice_eq_str(op->user, "root")) {
-        return refuse_login(
-            op, KL_E_INVALID_INPUT, "invalid_user", "The new user cannot be called root: root exists already");
+        return refuse_login(op, KL_E_INVALID_INPUT, "invalid_user",
+            "the new user cannot be named \"root\", because that user already exists");
     }
     if (kl_user_id_check(op->user, &err) != KL_OK) {
         return refuse_login(op, KL_E_INVALID_INPUT, "invalid_user", "%s", err.msg);
@@ -491,7 +492,7 @@ void kl__logins_sweep(struct kl_engine *e) {
     struct swept x = {.engine = e};
     struct kl_err err = {0};
     if (kl_logins_sweep(e->o.tokens, commit_swept, &x, &err) != KL_OK) {
-        kl_log_warn("auth", "sessions that have ended stay in the list for now: %s", err.msg);
+        kl_log_warn("auth", "could not remove ended sessions: %s", err.msg);
     }
 }
 
@@ -571,7 +572,7 @@ static enum kl_rc apply_root(struct kl__cmd *c, struct kl__writer *w, struct kl_
 static void end_root_password(struct root_password *rp, enum kl_rc rc, const struct kl_err *err) {
     struct kl_engine *e = rp->cmd.engine;
     if (rc != KL_OK) {
-        kl_log_error("auth", "root's password was not set: %s", err->msg);
+        kl_log_error("auth", "could not set root's password: %s", err->msg);
     }
     explicit_bzero((char *)rp->password.ptr, rp->password.len);
     free((char *)rp->password.ptr);
@@ -591,7 +592,7 @@ static void hash_root(struct kl__hash_job *j) {
     struct kl_err err;
     enum kl_rc rc = j->rc == KL_OK
                         ? kl_password_hash(rp->cmd.engine->o.passwords.bcrypt_cost, rp->password, rp->hash, &err)
-                        : kl_fail(&err, j->rc, "the server is stopping");
+                        : kl_fail(&err, j->rc, "the server is shutting down");
     if (rc != KL_OK) {
         end_root_password(rp, rc, &err);
         return;

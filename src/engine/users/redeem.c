@@ -36,7 +36,7 @@ void kl_engine_redeem(struct kl_engine_loop *l, struct kl_redeem *x) {
         .finish = finish_redeem};
     enum kl_rc rc = kl__cmd_post(&p->cmd);
     if (rc != KL_OK) {
-        p->cmd.rc = kl_fail(&p->cmd.err, rc, "The server is overloaded or stops: try again");
+        p->cmd.rc = kl_fail(&p->cmd.err, rc, "the server is overloaded or shutting down; try again");
         finish_redeem(&p->cmd.task);
     }
 }

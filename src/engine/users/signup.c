@@ -37,7 +37,7 @@ static enum kl_rc refuse_signup(struct signup *x, enum kl_rc rc, const char *cod
 
 static enum kl_rc refuse_token(struct signup *x) {
     return refuse_signup(
-        x, KL_E_INVALID_INPUT, "invalid_token", "The token is invalid, was used, or has expired: ask for another one");
+        x, KL_E_INVALID_INPUT, "invalid_token", "the token is invalid, already used or expired; request a new one");
 }
 
 /* ---- emails (on the metadata writer thread) ---- */
@@ -60,7 +60,7 @@ static enum kl_rc send_mail(
     struct kl_buf token = {0}, mail = {0};
     if (topic == NULL) {
         return refuse_signup(x, KL_E_PERMISSION_DENIED, "forbidden",
-            "This server sends no mails: an administrator has to CREATE TOPIC auth.mails");
+            "this server does not send email; an administrator must run CREATE TOPIC auth.mails");
     }
     t->sent_us = x->now_us;
     t->expires_us = x->now_us + (int64_t)w->engine->o.signup.mail_token_minutes * 60 * KL_US_PER_SEC;
@@ -124,7 +124,9 @@ static enum kl_rc save_user(struct signup *x, struct kl__writer *w, struct kl__s
         return kl_fail(&x->cmd.err, KL_E_NOMEM, "out of memory");
     }
     enum kl_rc rc = kl_user_change(s->batch, u, KL_EMAIL_REFUSE, &w->scratch, &x->cmd.err);
-    return rc == KL_E_EXISTS ? refuse_signup(x, rc, "user_exists", "This e-mail address has an account: log in") : rc;
+    return rc == KL_E_EXISTS ? refuse_signup(x, rc, "user_exists",
+                                   "an account with this email address already exists; log in instead")
+                             : rc;
 }
 
 /* Turns the account into a password account with the token's email address. An anonymous user's existing tokens stay
@@ -151,7 +153,7 @@ static enum kl_rc apply_email(struct signup *x, struct kl__writer *w, struct kl_
     enum kl_rc rc = find_anonymous(x, w, s, &t, &u);
     if (rc == KL_E_NOT_FOUND) {
         return refuse_signup(x, KL_E_EXISTS, "user_exists",
-            "The token is of an account that has signed up already: for another account, send none");
+            "the token belongs to an account that has already signed up; omit the token to create another account");
     }
     KL_TRY(rc);
     if (!w->engine->o.signup.confirm_email) {
@@ -291,7 +293,7 @@ static void finish_signup(struct kl_task *task) {
 
 static void fail_signup(struct signup *x, enum kl_rc rc) {
     if (x->cmd.err.msg[0] == '\0') {
-        kl_fail(&x->cmd.err, rc, "the server is overloaded, try again");
+        kl_fail(&x->cmd.err, rc, "the server is overloaded; try again");
     }
     x->cmd.rc = rc;
     x->cmd.task.run = finish_signup;
@@ -322,11 +324,10 @@ static enum kl_rc check_signup(struct signup *x) {
     struct kl_err err;
     if (op->kind == KL_SIGNUP_ANONYMOUS && !o->signup.allow_anonymous) {
         return refuse_signup(
-            x, KL_E_PERMISSION_DENIED, "forbidden", "This server has no anonymous users: auth.allow_anonymous is off");
+            x, KL_E_PERMISSION_DENIED, "forbidden", "anonymous users are disabled: auth.allow_anonymous is off");
     }
     if ((op->kind == KL_SIGNUP_EMAIL || op->kind == KL_SIGNUP_CONFIRM) && !o->signup.allow_signup) {
-        return refuse_signup(
-            x, KL_E_PERMISSION_DENIED, "forbidden", "Nobody can sign up at this server: auth.allow_signup is off");
+        return refuse_signup(x, KL_E_PERMISSION_DENIED, "forbidden", "sign-up is disabled: auth.allow_signup is off");
     }
     if (op->kind == KL_SIGNUP_EMAIL || op->kind == KL_SIGNUP_RECOVER) {
         if (kl_email_check(op->email, &err) != KL_OK) {
@@ -413,6 +414,6 @@ void kl__mail_tokens_sweep(struct kl_engine *e) {
     struct kl_err err = {0};
     kl__awaited_init(&sweep, e, KL_SHARD_META, apply_sweep);
     if (kl__awaited_end(&sweep, kl__cmd_post(&sweep.cmd), &err) != KL_OK && !e->stopping) {
-        kl_log_warn("auth", "tokens of mails that have expired stay for now: %s", err.msg);
+        kl_log_warn("auth", "could not remove expired email tokens: %s", err.msg);
     }
 }

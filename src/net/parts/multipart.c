@@ -8,7 +8,7 @@
 #define REST_MAX ((size_t)256 << 20) /* larger than any single input to kl_multipart_feed */
 
 static enum kl_rc bad(struct kl_err *err, const char *what) {
-    return kl_fail(err, KL_E_INVALID_INPUT, "Invalid multipart payload: %s", what);
+    return kl_fail(err, KL_E_INVALID_INPUT, "invalid multipart payload: %s", what);
 }
 
 static const char *find(struct kl_slice in, struct kl_slice what) {
@@ -165,7 +165,7 @@ static enum kl_rc take_line(struct kl_multipart *m, struct kl_slice *in, bool *m
         const char *eol = find(*in, KL_S("\r\n"));
         size_t len = eol ? (size_t)(eol - in->ptr) : in->len;
         if (len > LINE_MAX_BYTES || kl_slice_trim(kl_slice(in->ptr, len)).len) {
-            return bad(err, "a boundary line is broken");
+            return bad(err, "malformed boundary line");
         }
         *more = eol != NULL;
         m->state = eol ? KL_MULTIPART_HEAD : m->state;

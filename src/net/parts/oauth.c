@@ -60,7 +60,7 @@ enum kl_rc kl_redirect_parse(struct kl_slice uri, struct kl_redirect *ret, struc
     if (uri.len > KL_OAUTH_URI_MAX || span_of(uri, LETTERS CAPITALS DIGITS "-._~:/?[]@!$&'()*+,;=%") < uri.len ||
         span_of(scheme, LETTERS) == 0 || scheme.len == uri.len || uri.ptr[scheme.len] != ':') {
         return kl_fail(err, KL_E_INVALID_INPUT,
-            "A redirect_uri is a whole address of at most %d characters, without blanks or '#'", KL_OAUTH_URI_MAX);
+            "redirect_uri must be an absolute URI of at most %d characters, without spaces or '#'", KL_OAUTH_URI_MAX);
     }
     bool secure = kl_slice_eq_str(scheme, "https"), web = secure || kl_slice_eq_str(scheme, "http");
     if (!web && !is_among(scheme, browsers)) {
@@ -70,7 +70,7 @@ enum kl_rc kl_redirect_parse(struct kl_slice uri, struct kl_redirect *ret, struc
     if (!web || !split_authority(kl_slice_from(uri, scheme.len + 1), &host, &port) ||
         !(secure || is_among(host, loopback))) {
         return kl_fail(err, KL_E_INVALID_INPUT,
-            "A redirect_uri is https://host/…, http:// to localhost, 127.0.0.1 or [::1], or has the scheme of an app");
+            "redirect_uri must use https, http with localhost, 127.0.0.1 or [::1], or the custom scheme of an app");
     }
     *ret = (struct kl_redirect){.kind = secure ? KL_REDIRECT_WEB : KL_REDIRECT_LOOPBACK,
         .place = kl_slice(host.ptr, host.len + port.len),
@@ -172,17 +172,18 @@ enum kl_rc kl_oauth_client_read(struct kl_slice json, struct kl_arena *arena, st
     *ret = (struct kl_oauth_client){0};
     *ret_code = "invalid_client_metadata";
     if (!kl_json_is_document(json)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "The body must be a JSON object with \"redirect_uris\"");
+        return kl_fail(err, KL_E_INVALID_INPUT, "the body must be a JSON object with \"redirect_uris\"");
     }
     struct kl_slice grants = kl_json_member(json, KL_S("grant_types"));
     if (kl_json_kind(grants) == KL_JSON_ARRAY && !kl_json_has(grants, KL_S("authorization_code"))) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "The only grant type here is authorization_code");
+        return kl_fail(err, KL_E_INVALID_INPUT, "the only supported grant type is authorization_code");
     }
     *ret_code = "invalid_redirect_uri";
     struct kl_slice uris = kl_json_member(json, KL_S("redirect_uris"));
     int64_t n = kl_json_kind(uris) == KL_JSON_ARRAY ? kl_json_length(uris) : 0;
     if (n < 1 || n > KL_OAUTH_URIS_MAX || !kl_json_walk(&w, uris, false)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "\"redirect_uris\" is a list of 1 to %d addresses", KL_OAUTH_URIS_MAX);
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "\"redirect_uris\" must be an array of 1 to %d URIs", KL_OAUTH_URIS_MAX);
     }
     while (ret->n_uris < KL_OAUTH_URIS_MAX && kl_json_next(&w, &key, &value)) {
         bool is_text = kl_json_kind(value) == KL_JSON_STRING && kl_json_unquote(value, arena, &uri, NULL) == KL_OK;

@@ -287,7 +287,7 @@ enum kl_rc kl_sql__bind_aggregate(
         i++;
     }
     if (i == KL_RESULTS_MAX) {
-        return kl_fail_at(err, KL_E_UNSUPPORTED, at, "too many aggregates");
+        return kl_fail_at(err, KL_E_UNSUPPORTED, at, "too many aggregate functions in one query");
     }
     if (i == b->n_aggs) {
         b->aggs = with_room(b->eb.arena, b->aggs, b->n_aggs, sizeof(agg));

@@ -76,7 +76,7 @@ static enum kl_rc bind_param(
     struct kl_binder *b, const PgQuery__ParamRef *p, struct kl_expr **ret, struct kl_err *err) {
     if (p->number < 1 || (unsigned)p->number > b->n_types) {
         return kl_fail_at(err, KL_E_INVALID_PARAMETER, kl_sql__at(b, p->location),
-            "Parameter $%d has no value (%u given)", p->number, b->n_types);
+            "parameter $%d has no value (%u given)", p->number, b->n_types);
     }
     unsigned i = (unsigned)p->number - 1;
     const struct kl_type *met =

@@ -35,7 +35,7 @@ static enum kl_rc open_scope(struct kl_planner *p, const struct kl_select_scope 
     }
     s->depth = parent != NULL ? parent->depth + 1 : 0;
     if (s->depth > NESTING_MAX || p->stack - (const char *)__builtin_frame_address(0) > STACK_BYTES) {
-        return kl_planner__decline(p, "so deep a nesting");
+        return kl_planner__decline(p, "a query that is nested this deeply");
     }
     s->b = (struct kl_binder){.ctx = b->ctx,
         .plan = b->plan,
@@ -192,7 +192,7 @@ static enum kl_rc bind_with_item(
     const struct kl_query_block *q = inner->query;
     KL_TRY(kl_query__needs(p, q, &needs));
     if (needs != 0 || p->n_shared == SHARED_MAX || !wants_sharing(q, w, self.is_read)) {
-        return q->is_volatile ? kl_planner__decline(p, "WITH that is another each time") : add_query_item(to, inner, n);
+        return q->is_volatile ? kl_planner__decline(p, "this volatile WITH query") : add_query_item(to, inner, n);
     }
     p->n_shared++;
     w->use->query = q;
@@ -266,7 +266,9 @@ static enum kl_rc bind_arm(
  * one list of operands. */
 static enum kl_rc bind_arms(struct kl_select_scope *s, const PgQuery__SelectStmt *u, size_t depth, struct arms *a) {
     bool is_bare = u->n_sort_clause == 0 && !u->limit_count && !u->limit_offset && u->with_clause == NULL;
-    KL_TRY(depth < KL_ARMS_MAX && a->n < KL_ARMS_MAX ? KL_OK : kl_planner__decline(s->p, "so long a UNION"));
+    if (depth >= KL_ARMS_MAX || a->n >= KL_ARMS_MAX) {
+        return kl_planner__decline(s->p, "a UNION of this many queries");
+    }
     if (depth == 0 || (is_union(s->stmt) && is_union(u) && is_bare && (u->all || !s->stmt->all))) {
         KL_TRY(bind_arms(s, u->larg, depth + 1, a));
         return bind_arms(s, u->rarg, depth + 1, a);
@@ -465,7 +467,7 @@ static enum kl_rc bind_item(const struct kl_from_side *to, const PgQuery__Node *
     case PG_QUERY__NODE__NODE_RANGE_FUNCTION:
         return kl_from__add_function(to, n->range_function);
     default:
-        return kl_planner__decline(s->p, "this item of FROM");
+        return kl_planner__decline(s->p, "this FROM item");
     }
 }
 
@@ -606,7 +608,10 @@ static enum kl_rc bind_scope(struct kl_select_scope *s) {
         q->select.n_order = inherited.n_order;
     }
     for (size_t i = 0; uses != NULL && i < stmt->with_clause->n_ctes; i++) {
-        KL_TRY(uses[i].n_bound > 0 ? KL_OK : kl_planner__decline(p, "WITH that is not read")); /* it is unchecked */
+        /* An unreferenced WITH item was never bound, so it has not been checked for errors. */
+        if (uses[i].n_bound == 0) {
+            return kl_planner__decline(p, "an unreferenced WITH query");
+        }
     }
     p->uses |= s->b.uses;
     q->is_volatile |= (s->b.uses & KL_USES_CHANCE) != 0;

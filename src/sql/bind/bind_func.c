@@ -19,8 +19,10 @@ static enum kl_rc array_as_json(struct kl_binder *b, struct kl_expr **e, struct 
 enum kl_rc kl_sql__bind_array_to_json(
     struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err) {
     KL_TRY(kl_sql__bind_expr(b, n, ret, err));
-    return kl_expr__is_array(*ret) ? array_as_json(b, ret, err)
-                                   : kl_fail(err, KL_E_UNSUPPORTED, "the function array_to_json() has no native form");
+    if (!kl_expr__is_array(*ret)) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "function array_to_json() is not supported here");
+    }
+    return array_as_json(b, ret, err);
 }
 
 /* Returns true for an empty array literal: '{}', '{}'::int[] or ARRAY[]::int[]. */
@@ -293,9 +295,9 @@ enum kl_rc kl_sql__bind_call(
     }
     if (!kl_expr_has_function(name)) {
         /* Fail before binding the arguments, which would be misinterpreted if the function is an aggregate. */
-        kl_fail_at(err, KL_E_UNSUPPORTED, at, "the function %.*s() has no native form", KL_FMT(name));
-        kl_err_hint(err, "It does not exist, or is for queries alone. There are no functions of your own: in a "
-                         "policy, write the subquery in its place.");
+        kl_fail_at(err, KL_E_UNSUPPORTED, at, "function %.*s() is not supported here", KL_FMT(name));
+        kl_err_hint(err, "The function does not exist, or can be used only in queries. User-defined functions are not "
+                         "supported: in a policy, use a subquery instead.");
         return KL_E_UNSUPPORTED;
     }
     b->uses |= kl_sql__func_uses(name, f->n_args);

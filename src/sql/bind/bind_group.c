@@ -139,7 +139,7 @@ static enum kl_rc check_keys(const struct kl_grouping *g, bool in_group_by, stru
     for (size_t i = 0; i < g->n_keys; i++) {
         const struct kl_expr *e = g->keys[i];
         if (kl_expr_volatile(e) || e->type.id == KL_T_EMBEDDING || (in_group_by && kl_expr_reads_results(e))) {
-            return not_native(err, "this key of GROUP BY or DISTINCT");
+            return not_native(err, "this GROUP BY or DISTINCT key");
         }
     }
     return KL_OK;

@@ -15,7 +15,7 @@ static enum kl_rc bind_text(struct kl_policy_scope *s, const char *text, struct 
     *s->attempts = ATTEMPTS;
     enum kl_rc rc;
     if (n == NULL) {
-        rc = kl_fail(err, KL_E_INVALID_SQL, "a policy has one condition in each pair of brackets");
+        rc = kl_fail(err, KL_E_INVALID_SQL, "USING and WITH CHECK of a policy must each contain a single condition");
     } else if (kl_sql__has_aggregate(n)) {
         rc = kl_fail(err, KL_E_INVALID_SQL, "aggregate functions are not allowed in policy expressions");
     } else {
@@ -23,7 +23,7 @@ static enum kl_rc bind_text(struct kl_policy_scope *s, const char *text, struct 
     }
     pg_query__parse_result__free_unpacked(tree, NULL);
     if (rc == KL_OK && s->b.uses & KL_USES_CHANCE) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "functions that answer anew with every call are not allowed in a policy");
+        return kl_fail(err, KL_E_UNSUPPORTED, "volatile functions are not allowed in a policy");
     }
     return rc;
 }
@@ -148,7 +148,8 @@ static enum kl_rc refuse_text_beside_json(const struct kl_plan *plan, const stru
     }
     if (has_text && has_json) {
         kl_fail(err, KL_E_TYPE, "a policy cannot compare text with JSON");
-        kl_err_hint(err, "-> gives JSON, with its quotes; ->> gives text: auth.jwt() ->> 'email'.");
+        kl_err_hint(err,
+            "The -> operator returns JSON, including the quotes. Use ->> to get text, as in auth.jwt() ->> 'email'.");
         return KL_E_TYPE;
     }
     if (e->kind == KL_EXPR_KIND_SUBQUERY) {
@@ -245,8 +246,9 @@ enum kl_rc kl_sql__may_change_unguarded(const struct kl_sql_ctx *ctx, const stru
         return KL_OK;
     }
     kl_fail(err, KL_E_PERMISSION_DENIED,
-        "A policy of %s reads table %s: a service account that is bound to names cannot change it",
+        "a policy of %s reads table %s, so a service account that is bound with FOR cannot change it",
         reader->qualified.ptr, t->qualified.ptr);
-    kl_err_hint(err, "Give that table policies that say what the account may write, or use one without FOR.");
+    kl_err_hint(
+        err, "Create policies on that table that define what the account may write, or use an account without FOR.");
     return KL_E_PERMISSION_DENIED;
 }

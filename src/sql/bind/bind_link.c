@@ -82,7 +82,7 @@ static enum kl_rc take_apart(struct kl_select_scope *s, const PgQuery__SubLink *
         return strip_for_exists(s->p, l->query);
     }
     bool fits = l->query->select.n_output == KL_MAX(l->n_left, (size_t)1);
-    return fits ? KL_OK : kl_planner__decline(s->p, "a subquery with so many columns");
+    return fits ? KL_OK : kl_planner__decline(s->p, "a subquery with the wrong number of columns");
 }
 
 /* Lays out the subquery's steps and creates the expression node that runs it. A plain EXISTS gets LIMIT 1. */
@@ -360,7 +360,9 @@ static enum kl_rc plan_statement(struct kl_planner *p, const PgQuery__SelectStmt
     }
     /* A step materializes all of its rows. For a series, that is worthwhile only if the rows are used for index lookups
      * in a table. */
-    KL_TRY(p->has_series && !has_table ? kl_planner__decline(p, "a series alone") : KL_OK);
+    if (p->has_series && !has_table) {
+        return kl_planner__decline(p, "generate_series() without a table");
+    }
     KL_TRY(kl_sql__lay_out_plan(p, q));
     p->top->plan->uses = p->uses;
     return kl_planner__charge(p, 0);

@@ -10,7 +10,9 @@
 #define ARRAYS_MAX 32
 
 static enum kl_rc new_list(struct kl_planner *p, size_t n_cells, size_t width, struct kl_list *ret) {
-    KL_TRY(n_cells > 0 && n_cells <= CELLS_MAX ? KL_OK : kl_planner__decline(p, "so long a list"));
+    if (n_cells == 0 || n_cells > CELLS_MAX) {
+        return kl_planner__decline(p, "a list of this length");
+    }
     KL_TRY(kl_planner__new_query(p, NULL, &ret->query));
     struct kl_select *sel = &ret->query->select;
     sel->output = KL_ARENA_ARRAY(&p->scratch, const struct kl_expr *, n_cells);
@@ -26,7 +28,9 @@ static enum kl_rc bind_column(
     struct kl_select_scope *s, struct kl_expr **cells, size_t n, size_t c, struct kl_list *l) {
     KL_TRY(kl_expr__unify(&s->b.eb, cells, n, "VALUES", 0, &l->types[c], s->p->err));
     for (size_t r = 0; r < n; r++) {
-        KL_TRY(kl_expr_volatile(cells[r]) ? kl_planner__decline(s->p, "VALUES that is another each time") : KL_OK);
+        if (kl_expr_volatile(cells[r])) {
+            return kl_planner__decline(s->p, "a volatile function in VALUES");
+        }
         l->query->select.output[r * l->width + c] = cells[r];
     }
     return KL_OK;

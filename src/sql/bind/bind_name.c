@@ -94,8 +94,8 @@ static void hint_namespace(const struct kl_sql_ctx *ctx, struct kl_slice name, s
         if (kl_slice_ieq_str(name, t->name) && kl_temporary_number(kl_slice_str(t->ns)) == 0 &&
             kl_auth_may_query(ctx->session, t)) {
             bool may_use = ctx->session->agent == NULL;
-            kl_err_hint(err, "There is %.*s: write it so%s%s", KL_FMT(t->qualified), may_use ? ", or USE " : ".",
-                may_use ? t->ns : "");
+            kl_err_hint(err, "Perhaps you meant %.*s. Use the qualified name%s%s", KL_FMT(t->qualified),
+                may_use ? ", or run USE " : ".", may_use ? t->ns : "");
             return;
         }
     }
@@ -124,8 +124,8 @@ static enum kl_rc fail_no_table(
     if (name->ns.len == 0 || kl_slice_ieq_str(name->ns, "public")) {
         hint_namespace(ctx, name->name, err);
     } else if (kl_slice_ieq_str(ns, "auth") && kl_slice_ieq_str(name->name, "users")) {
-        kl_err_hint(err, "The caller is auth.uid() and auth.email(). Administrators find accounts in "
-                         "system.users; for what users may know of each other, make a table of profiles.");
+        kl_err_hint(err, "Use auth.uid() and auth.email() to identify the caller. Administrators can list accounts in "
+                         "system.users. To share information between users, create a table of profiles.");
     }
     if (err != NULL && err->hint[0] == '\0') {
         hint_similar(ctx, ns, name->name, err);
@@ -160,9 +160,10 @@ enum kl_rc kl_sql__visible_table(
 /* Checks that the role may subscribe to a table. System tables never support live queries. */
 static enum kl_rc may_subscribe(enum kl_role role, const struct kl_table *t, struct kl_err *err) {
     if (kl_auth_may_read(role, t, err) == KL_OK) {
-        return t->type != KL_TABLE_SYSTEM ? KL_OK
-                                          : kl_fail(err, KL_E_UNSUPPORTED,
-                                                "Live queries over system tables are not available in this version");
+        if (t->type == KL_TABLE_SYSTEM) {
+            return kl_fail(err, KL_E_UNSUPPORTED, "live queries over system tables are not available in this version");
+        }
+        return KL_OK;
     }
     if (t->type == KL_TABLE_SYSTEM) {
         return kl_fail(err, KL_E_PERMISSION_DENIED,

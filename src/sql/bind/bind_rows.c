@@ -38,7 +38,7 @@ enum kl_rc kl_sql__bind_rows_in(struct kl_binder *b, kl_sql__bind_fn *bind, cons
     for (size_t i = 0; i < n; i++) {
         if (!kl_sql__is_row(items[i])) {
             return kl_fail_at(
-                err, KL_E_UNSUPPORTED, kl_sql__at(b, location), "a row beside something else is not supported here");
+                err, KL_E_UNSUPPORTED, kl_sql__at(b, location), "comparing a row with a scalar value is not supported");
         }
         KL_TRY(kl_sql__bind_rows(
             b, bind, l, negate ? KL_S("<>") : KL_S("="), items[i]->row_expr, location, &each[i], err));

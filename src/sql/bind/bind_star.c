@@ -7,7 +7,7 @@
 #define MAX_COLUMNS 4096
 
 static enum kl_rc unknown_columns(struct kl_err *err) {
-    return kl_fail(err, KL_E_UNSUPPORTED, "* over this is not supported here: name the columns");
+    return kl_fail(err, KL_E_UNSUPPORTED, "* cannot be expanded for this FROM item: list the columns explicitly");
 }
 
 /* Appends a column name to the list, which grows up to MAX_COLUMNS. The strings are not copied. */

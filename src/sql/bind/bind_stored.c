@@ -25,7 +25,7 @@ static enum kl_rc bind_tree(const struct kl_table *t, const PgQuery__Node *n, st
     struct kl_expr **ret, uint8_t *ret_uses, struct kl_err *err) {
     struct kl_binder b = {.table = (struct kl_table *)t, .eb = {.arena = arena}};
     if (!n) {
-        return kl_fail(err, KL_E_INVALID_SQL, "a check constraint is one condition");
+        return kl_fail(err, KL_E_INVALID_SQL, "a check constraint must be a single condition");
     }
     if (kl_sql__has_aggregate(n)) {
         return kl_fail(err, KL_E_INVALID_SQL, "aggregate functions are not allowed in check constraints");
@@ -42,8 +42,7 @@ static enum kl_rc bind_tree(const struct kl_table *t, const PgQuery__Node *n, st
             b.slots[t->n_cols] == KL_COL_SEQ ? "_seq" : "_deleted");
     }
     if (kl_expr_volatile(*ret)) {
-        return kl_fail(
-            err, KL_E_UNSUPPORTED, "functions that answer anew with every call are not allowed in check constraints");
+        return kl_fail(err, KL_E_UNSUPPORTED, "volatile functions are not allowed in check constraints");
     }
     *ret_uses = b.uses;
     return KL_OK;
@@ -89,8 +88,8 @@ enum kl_rc kl_sql__check_filter(
     uint8_t uses;
     KL_TRY(bind_text(t, expr, arena, &e, &uses, err));
     if (uses & KL_USES_SESSION) {
-        return kl_fail(err, KL_E_UNSUPPORTED,
-            "the condition of a source knows rows, not who writes them: leave out CURRENT_USER and the like");
+        return kl_fail(
+            err, KL_E_UNSUPPORTED, "the condition of a topic source cannot use session functions such as CURRENT_USER");
     }
     return KL_OK;
 }
@@ -121,8 +120,8 @@ enum kl_rc kl_sql__bind_default(
     KL_TRY(kl_pg__parse(select, plain, &tree, err));
     const PgQuery__Node *n = only_output(tree);
     struct kl_binder b = {.plain = plain, .no_columns = "DEFAULT", .eb = {.arena = arena}};
-    enum kl_rc rc =
-        n ? kl_sql__bind_expr(&b, n, ret, err) : kl_fail(err, KL_E_INVALID_SQL, "a default is one expression");
+    enum kl_rc rc = n ? kl_sql__bind_expr(&b, n, ret, err)
+                      : kl_fail(err, KL_E_INVALID_SQL, "a default must be a single expression");
     pg_query__parse_result__free_unpacked(tree, NULL);
     return rc;
 }
@@ -152,7 +151,7 @@ enum kl_rc kl_sql__bind_defaults(struct kl_binder *b, struct kl_plan_write *writ
         }
         enum kl_rc rc = kl_sql_bind_default(&t->cols[i], b->eb.arena, &e, err);
         if (rc != KL_OK) {
-            kl_err_prefix(err, "DEFAULT of column '%s'", t->cols[i].name);
+            kl_err_prefix(err, "DEFAULT of column \"%s\"", t->cols[i].name);
             return rc;
         }
         write->defaults[i] = e;

@@ -45,9 +45,9 @@ struct parts {
 };
 
 static enum kl_rc refuse(struct kl_err *err, const char *what) {
-    kl_fail(err, KL_E_UNSUPPORTED, "%s is not supported in a subquery of a policy", what);
-    kl_err_hint(err, "These are: EXISTS (..), x IN (..), and a single value or count(*), from SHARED tables with inner "
-                     "joins and WHERE.");
+    kl_fail(err, KL_E_UNSUPPORTED, "%s is not supported in a policy subquery", what);
+    kl_err_hint(err, "A policy can use EXISTS (..), x IN (..), and subqueries that return a single value or count(*). "
+                     "They can read SHARED tables, with inner joins and WHERE.");
     return KL_E_UNSUPPORTED;
 }
 
@@ -69,7 +69,8 @@ static enum kl_rc find_table(
         kl_fail(err, KL_E_UNSUPPORTED, "a policy can read SHARED tables only, and %s is a %s %s", (*ret)->qualified.ptr,
             (*ret)->type == KL_TABLE_VIEW ? "stored" : kl_table_type_name((*ret)->type),
             (*ret)->type == KL_TABLE_VIEW ? "query" : "table");
-        kl_err_hint(err, "Keep memberships in a SHARED table. It may stay closed: policies read it for everybody.");
+        kl_err_hint(
+            err, "Store memberships in a SHARED table. Users need no access to that table for policies to read it.");
         return KL_E_UNSUPPORTED;
     }
     return v->alias != NULL && v->alias->n_colnames > 0 ? refuse(err, "renaming the columns of a table") : KL_OK;
@@ -106,7 +107,7 @@ static enum kl_rc import_value(
     }
     KL_TRY(import_value(s->outer, from, e, err));
     if (s->n_args == ARGS_MAX) {
-        return refuse(err, "naming more than 64 outer values");
+        return refuse(err, "referring to more than 64 outer values");
     }
     s->args[s->n_args] = *e;
     return kl_expr_param(&s->b.eb, (unsigned)s->n_args++, kl_expr_type(*e), e, err);
@@ -131,7 +132,7 @@ static enum kl_rc bind_column(
     owner = owner != NULL ? owner : s; /* if no scope has the column, bind in the innermost one to report the error */
     KL_TRY(kl_sql__bind_column(&owner->b, ref, &col, err));
     if (col < 0) {
-        return kl_fail(err, KL_E_INVALID_SQL, "a policy cannot name the columns _seq and _deleted");
+        return kl_fail(err, KL_E_INVALID_SQL, "a policy cannot refer to the columns _seq and _deleted");
     }
     KL_TRY(kl_sql__bind_slot(&owner->b, col, ret, err));
     return import_value(s, owner, ret, err);
@@ -167,7 +168,7 @@ static enum kl_rc add_from(struct parts *p, const PgQuery__Node *n, struct kl_er
     const PgQuery__JoinExpr *j = n->node_case == PG_QUERY__NODE__NODE_JOIN_EXPR ? n->join_expr : NULL;
     if (j == NULL || j->jointype != PG_QUERY__JOIN_TYPE__JOIN_INNER || j->is_natural || j->n_using_clause > 0 ||
         j->alias != NULL) {
-        return refuse(err, j != NULL ? "another join than JOIN .. ON" : "anything but tables behind FROM");
+        return refuse(err, j != NULL ? "a join other than JOIN .. ON" : "a FROM item other than a table");
     }
     KL_TRY(add_from(p, j->larg, err));
     KL_TRY(add_from(p, j->rarg, err));
@@ -213,7 +214,7 @@ static enum kl_rc take_apart(const PgQuery__SubLink *link, struct parts *p, stru
         KL_TRY(add_from(p, s->from_clause[i], err));
     }
     if (p->n_tables == 0 ? s->where_clause != NULL || p->kind == KL_SUBQUERY_COUNT : p->n_tables > 1 && value) {
-        return refuse(err, p->n_tables > 0 ? "a single value out of a join" : "WHERE or count(*) without FROM");
+        return refuse(err, p->n_tables > 0 ? "selecting a single value from a join" : "WHERE or count(*) without FROM");
     }
     return s->where_clause != NULL ? add_condition(p, (struct condition){.node = s->where_clause}, err) : KL_OK;
 }
@@ -484,7 +485,7 @@ static enum kl_rc bind_in_elements(
         KL_TRY(kl_sql__bind_type(&s->b, c->target->type_cast->type_name, &type, err));
     }
     if (!kl_slice_eq_str(c->op, "=") || c->test == KL_EXPR_IS_FALSE) {
-        return refuse(err, "anything but IN over the elements of a JSON array");
+        return refuse(err, "an operator other than IN over the elements of a JSON array");
     }
     if (!kl_sql__is_same_order(left, type)) {
         return kl_fail(

@@ -132,7 +132,7 @@ enum kl_rc kl_pg__parse(const char *text, bool plain, PgQuery__ParseResult **ret
     } else {
         *ret = pg_query__parse_result__unpack(NULL, r.parse_tree.len, (const uint8_t *)r.parse_tree.data);
         if (!*ret) {
-            rc = kl_fail(err, KL_E_INTERNAL, "the statement's tree cannot be read");
+            rc = kl_fail(err, KL_E_INTERNAL, "could not decode the parse tree of the statement");
         } else if (copy) {
             mark_try(*ret, text);
         }

@@ -13,7 +13,8 @@ enum kl_rc kl_planner__decline(struct kl_planner *p, const char *what) {
 enum kl_rc kl_planner__charge(struct kl_planner *p, size_t work) {
     KL_TRY(kl_sql__work(KL_SQL_NODE_STEPS + work, p->err));
     p->work += work;
-    return p->work <= WORK_MAX && p->repeated <= REPEATED_MAX ? KL_OK : kl_planner__decline(p, "so large a statement");
+    return p->work <= WORK_MAX && p->repeated <= REPEATED_MAX ? KL_OK
+                                                              : kl_planner__decline(p, "a statement of this size");
 }
 
 void kl_planner__repeat(struct kl_planner *p, const struct kl_expr *e) {
@@ -42,7 +43,9 @@ enum kl_rc kl_planner__new_relation(
     if (r == NULL) {
         return kl_sql__no_room(p->err);
     }
-    KL_TRY(p->n_relations < KL_RELATIONS_MAX ? KL_OK : kl_planner__decline(p, "so many relations"));
+    if (p->n_relations >= KL_RELATIONS_MAX) {
+        return kl_planner__decline(p, "a statement with this many relations");
+    }
     *r = (struct kl_relation){
         .number = p->n_relations, .table = t, .query = q, .provides = (kl_relation_set)1 << p->n_relations};
     p->relations[p->n_relations++] = *ret = r;
@@ -59,12 +62,16 @@ enum kl_rc kl_planner__new_join(struct kl_planner *p, const struct kl_query_bloc
 enum kl_rc kl_planner__variable(struct kl_planner *p, const struct kl_relation *r, size_t column, struct kl_type type,
     bool nullable, struct kl_expr **ret) {
     struct kl_expr_builder eb = {.arena = &p->scratch};
-    KL_TRY(column <= INT16_MAX ? KL_OK : kl_planner__decline(p, "so many columns"));
+    if (column > INT16_MAX) {
+        return kl_planner__decline(p, "a query with this many columns");
+    }
     return kl_expr_slot(&eb, kl_variable(r->number, column), type, nullable, ret, p->err);
 }
 
 enum kl_rc kl_query__add(struct kl_planner *p, struct kl_query_block *q, const struct kl_relation *r, bool left) {
-    KL_TRY(q->n_relations < KL_QUERY_RELATIONS_MAX ? KL_OK : kl_planner__decline(p, "so many joins"));
+    if (q->n_relations >= KL_QUERY_RELATIONS_MAX) {
+        return kl_planner__decline(p, "a query with this many joins");
+    }
     q->relations[q->n_relations++] = r;
     q->provides |= r->provides;
     q->left |= (kl_relation_set)left << r->number;
@@ -205,7 +212,8 @@ enum kl_rc kl_mapping__expr(struct kl_mapping *m, const struct kl_expr **place) 
         copy->depth = KL_MAX(copy->depth, (uint16_t)(copy->args[i]->depth + (copy->kind != KL_EXPR_KIND_CAST)));
     }
     *place = copy;
-    return copy->depth <= KL_EXPR_MAX_DEPTH ? KL_OK : kl_planner__decline(m->p, "so deep an expression");
+    return copy->depth <= KL_EXPR_MAX_DEPTH ? KL_OK
+                                            : kl_planner__decline(m->p, "an expression that is nested this deeply");
 }
 
 /* ---- all expressions of a select ---- */

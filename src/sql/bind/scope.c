@@ -16,7 +16,10 @@ static bool is_named(const char *stored, const char *written) {
 static enum kl_rc make_room(struct kl_select_scope *s, size_t more) {
     size_t n = s->n_columns + more;
     const struct kl_scope_column **list = KL_ARENA_ARRAY(&s->p->scratch, const struct kl_scope_column *, n + 1);
-    KL_TRY(n <= COLUMNS_MAX ? kl_planner__charge(s->p, n) : kl_planner__decline(s->p, "so many columns"));
+    if (n > COLUMNS_MAX) {
+        return kl_planner__decline(s->p, "a query with this many columns");
+    }
+    KL_TRY(kl_planner__charge(s->p, n));
     if (list == NULL) {
         return kl_sql__no_room(s->p->err);
     }
@@ -28,9 +31,13 @@ static enum kl_rc make_room(struct kl_select_scope *s, size_t more) {
 }
 
 enum kl_rc kl_scope__add(struct kl_select_scope *s, const struct kl_scope_item *item) {
-    KL_TRY(s->n_items < KL_LEN(s->items) ? KL_OK : kl_planner__decline(s->p, "so many joins"));
+    if (s->n_items >= KL_LEN(s->items)) {
+        return kl_planner__decline(s->p, "a query with this many joins");
+    }
     for (size_t i = 0; i < s->n_items; i++) {
-        KL_TRY(is_named(s->items[i].name, item->name) ? kl_planner__decline(s->p, "a name that stands twice") : KL_OK);
+        if (is_named(s->items[i].name, item->name)) {
+            return kl_planner__decline(s->p, "a duplicate name in FROM");
+        }
     }
     KL_TRY(make_room(s, item->n_columns));
     s->items[s->n_items++] = *item;
@@ -166,7 +173,7 @@ enum kl_rc kl_scope__bind_column(
     struct kl_binder *b, const PgQuery__ColumnRef *ref, struct kl_expr **ret, struct kl_err *err) {
     const struct kl_scope_column *c = kl_scope__column(b->scope, ref);
     if (c == NULL) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "a name that is not that of one column needs the analytical executor");
+        return kl_fail(err, KL_E_UNSUPPORTED, "an unknown or ambiguous column name needs the analytical executor");
     }
     *ret = c->expr;
     return kl_planner__charge(b->scope->p, 1);

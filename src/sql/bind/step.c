@@ -6,7 +6,7 @@
 
 static enum kl_rc too_many(struct kl_err *err) {
     return kl_fail(
-        err, KL_E_UNSUPPORTED, "a query with so many relations and subqueries needs the analytical executor");
+        err, KL_E_UNSUPPORTED, "a query with this many relations and subqueries needs the analytical executor");
 }
 
 /* ---- steps ---- */

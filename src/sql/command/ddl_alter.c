@@ -38,9 +38,8 @@ static enum kl_rc missing_value(
             return KL_OK;
         }
         return kl_fail(p->err, KL_E_UNSUPPORTED,
-            "ADD COLUMN '%.*s' with a DEFAULT that is another one for each row is not "
-            "available for a STREAM table: "
-            "existing rows would all share one",
+            "cannot add column \"%.*s\" with a volatile DEFAULT to a STREAM table: existing rows would all get the "
+            "same value",
             KL_FMT(c->name));
     }
     KL_TRY(kl_sql_eval_default(&as_column, e, &ev, &v, p->err));
@@ -149,7 +148,8 @@ static enum kl_rc add(struct kl_parser *p, struct kl_table *t, struct kl_alter *
         }
         enum kl_rc rc = kl_fail_at(
             p->err, KL_E_UNSUPPORTED, at, "ADD COLUMN IF NOT EXISTS with %s is not available in this version", what);
-        kl_err_hint(p->err, "Add the column, then ALTER TABLE %.*s ADD %s (...).", KL_FMT(t->qualified), what);
+        kl_err_hint(
+            p->err, "Add the column first, and then run ALTER TABLE %.*s ADD %s (...).", KL_FMT(t->qualified), what);
         return rc;
     }
     KL_TRY(kl_name_check("column", a->add.name, p->err));
@@ -201,7 +201,7 @@ static enum kl_rc drop_constraint(struct kl_parser *p, struct kl_table *t, struc
     if (p->plan->if_exists) {
         return KL_OK;
     }
-    return kl_fail_at(p->err, KL_E_NOT_FOUND, at, "constraint \"%.*s\" of table '%.*s' does not exist",
+    return kl_fail_at(p->err, KL_E_NOT_FOUND, at, "constraint \"%.*s\" of table \"%.*s\" does not exist",
         KL_FMT(kl_slice_head(a->column, 64)), KL_FMT(t->qualified));
 }
 
@@ -243,7 +243,8 @@ static enum kl_rc rename_any(struct kl_parser *p, struct kl_table *t, struct kl_
         KL_TRY(kl_sql__take_spelled_name(p, &a->new_name));
         if (p->tok.punct == '.') {
             enum kl_rc rc = kl_sql__syntax_error(p);
-            kl_err_hint(p->err, "A table stays in its namespace: give the new name alone.");
+            kl_err_hint(
+                p->err, "A table cannot be moved to another namespace. Specify the new name without a namespace.");
             return rc;
         }
         a->op = KL_ALTER_RENAME_TABLE;
@@ -277,8 +278,8 @@ static enum kl_rc set_owner(struct kl_parser *p, struct kl_table *t, struct kl_a
         enum kl_rc rc = kl_sql__take_owner_option(p, name, &c);
         if (rc == KL_E_DECLINED) {
             return kl_fail_at(p->err, KL_E_UNSUPPORTED, at,
-                "ALTER TABLE ... SET (%.*s) is not available: OWNER_COLUMN and ON_ERASE can "
-                "be set, or HISTORY alone",
+                "ALTER TABLE ... SET (%.*s) is not available; the supported options are OWNER_COLUMN and ON_ERASE, or "
+                "HISTORY by itself",
                 KL_FMT(kl_slice_head(name, 60)));
         }
         KL_TRY(rc);
@@ -287,7 +288,7 @@ static enum kl_rc set_owner(struct kl_parser *p, struct kl_table *t, struct kl_a
     a->on_erase = c.options.on_erase;
     a->column = c.owner_column.ptr != NULL || owner < 0 ? c.owner_column : kl_slice_str(t->cols[owner].name);
     if (c.has_on_erase && a->column.len == 0) {
-        return kl_fail(p->err, KL_E_INVALID_SQL, "ON_ERASE needs an OWNER_COLUMN");
+        return kl_fail(p->err, KL_E_INVALID_SQL, "ON_ERASE requires an OWNER_COLUMN");
     }
     return kl_sql__need_punct(p, ')');
 }
@@ -303,13 +304,13 @@ static enum kl_rc set_access(struct kl_parser *p, struct kl_table *t, struct kl_
         KL_TRY(kl_sql__take_text(p, &key));
         if (!kl_slice_ieq_str(key, "access_level")) {
             return kl_fail_at(p->err, KL_E_INVALID_SQL, at,
-                "Unknown table property '%.*s'. Known properties: ACCESS_LEVEL", KL_FMT(kl_slice_head(key, 60)));
+                "unknown table property \"%.*s\"; the only property is ACCESS_LEVEL", KL_FMT(kl_slice_head(key, 60)));
         }
         KL_TRY(kl_sql__need_op(p, "="));
     } else if (!kl_sql__take(p, "access level")) {
         return kl_sql__refuse_here(p, "this form of ALTER TABLE ... SET",
-            "SET ACCESS LEVEL changes who reads a SHARED table. HISTORY, OWNER_COLUMN and ON_ERASE stand in "
-            "brackets: SET (HISTORY = '7 days'). Other options are those of CREATE TABLE.");
+            "Use SET ACCESS LEVEL for a SHARED table. Put HISTORY, OWNER_COLUMN and ON_ERASE in parentheses: SET "
+            "(HISTORY = '7 days'). Other options can only be set in CREATE TABLE.");
     }
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_text(p, &level));
@@ -371,7 +372,7 @@ static enum kl_rc take_using(struct kl_parser *p, const struct kl_table *t, cons
     }
     *p = start;
     if (!kl_table_is_stored(t)) {
-        return kl_sql__refuse_here(p, "USING with more than a cast, for a STREAM table,", NULL);
+        return kl_sql__refuse_here(p, "USING with an expression other than a cast on a STREAM table", NULL);
     }
     struct kl_slice expr;
     char *plain;
@@ -388,7 +389,7 @@ static enum kl_rc new_type(struct kl_parser *p, const struct kl_table *t, struct
     KL_TRY(kl_sql__take_type(p, &a->type, &a->declared, &serial));
     if (serial) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at,
-            "SERIAL is no type that a column can change to: use INT or BIGINT, and ADD GENERATED BY DEFAULT AS "
+            "cannot change the type of a column to SERIAL; use INT or BIGINT, and then ADD GENERATED BY DEFAULT AS "
             "IDENTITY");
     }
     if (kl_sql__at_word(p, "collate")) {
@@ -441,7 +442,8 @@ static enum kl_rc alter_column(struct kl_parser *p, struct kl_table *t, struct k
         return rc;
     }
     rc = kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "Unsupported ALTER COLUMN operation");
-    kl_err_hint(p->err, "SET NOT NULL, DROP NOT NULL, SET DEFAULT, DROP DEFAULT, TYPE, and what changes an identity.");
+    kl_err_hint(p->err, "The supported operations are SET NOT NULL, DROP NOT NULL, SET DEFAULT, DROP DEFAULT, TYPE, "
+                        "and changes to an identity.");
     return rc;
 }
 
@@ -459,7 +461,8 @@ static enum kl_rc refused_operation(struct kl_parser *p) {
         struct kl_parser look = *p;
         if (kl_sql__take(&look, known[i].words)) {
             bool owner = kl_sql__at_word(p, "owner");
-            return kl_sql__refuse_here(p, known[i].feature, owner ? "Tables have no owner: leave it out." : NULL);
+            return kl_sql__refuse_here(
+                p, known[i].feature, owner ? "Tables have no owner. Omit this statement." : NULL);
         }
     }
     return kl_sql__syntax_error(p);
@@ -488,8 +491,8 @@ static enum kl_rc operation(struct kl_parser *p, struct kl_table *t, struct kl_a
 
 static enum kl_rc nothing_more(struct kl_parser *p) {
     if (p->tok.punct == ',') {
-        return kl_fail_at(
-            p->err, KL_E_UNSUPPORTED, kl_sql__here(p), "Inside another statement ALTER TABLE takes one operation");
+        return kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_sql__here(p),
+            "ALTER TABLE accepts only one operation when it is nested in another statement");
     }
     if (kl_sql__at_word(p, "first") || kl_sql__at_word(p, "after")) {
         return kl_fail_at(

@@ -44,7 +44,7 @@ enum kl_rc kl_sql__take_dropped(
     p->plan->if_exists = kl_sql__take(p, "if exists");
     KL_TRY(kl_sql__take_table(p, ret));
     if (p->tok.punct == ',') {
-        return kl_sql__refuse_here(p, several, "Write one statement each.");
+        return kl_sql__refuse_here(p, several, "Use a separate statement for each name.");
     }
     kl_sql__take_cascade(p);
     KL_TRY(kl_sql__need_end(p));

@@ -83,8 +83,8 @@ static bool is_wide_decimal(struct kl_parser look, struct kl_type *ret, struct k
     }
     *ret = kl_sql__wide_decimal(precision, scale);
     *d = (struct kl_declared){.has_modifier = true, .modifier = (uint32_t)(precision << 16 | scale)};
-    look.plan->notice =
-        "a DECIMAL has 38 digits at most, of which 20 or more stand before the point if it asks for them";
+    look.plan->notice = "DECIMAL precision is reduced to 38 digits, with at least 20 before the decimal point if that "
+                        "many were declared";
     return true;
 }
 
@@ -123,7 +123,7 @@ enum kl_rc kl_sql__take_type(
         }
     }
     if (p->tok.punct == '[' || kl_sql__at_word(p, "array")) {
-        return kl_sql__refuse_here(p, "an array column", "A JSON column holds a list.");
+        return kl_sql__refuse_here(p, "an array column", "Use a JSON column to store a list.");
     }
     *ret_serial = false;
     if (is_wide_decimal(start, ret, ret_declared)) {
@@ -131,12 +131,13 @@ enum kl_rc kl_sql__take_type(
     }
     enum kl_rc rc = kl_type_parse(kl_slice(from, (size_t)(end - from)), ret, p->err);
     if (rc == KL_OK && ret->id == KL_T_INTERVAL) {
-        rc = kl_fail(p->err, KL_E_INVALID_SQL, "Unsupported data type: INTERVAL is no type for a column");
-        kl_err_hint(p->err, "Keep seconds in a BIGINT, and read them as seconds * INTERVAL '1 second'.");
+        rc = kl_fail(p->err, KL_E_INVALID_SQL, "Unsupported data type: INTERVAL cannot be used as a column type");
+        kl_err_hint(p->err, "Store seconds in a BIGINT column, and read them as seconds * INTERVAL '1 second'.");
     } else if (rc != KL_OK && kl_slice_ieq_str(kl_slice(from, (size_t)(end - from)), "tsvector")) {
-        kl_err_hint(p->err, "Search the text itself with @@. CREATE INDEX .. USING text (body) serves that.");
+        kl_err_hint(
+            p->err, "Search the text column directly with @@, and index it with CREATE INDEX .. USING text (body).");
     } else if (rc != KL_OK && kl_slice_ieq_str(kl_slice(from, (size_t)(end - from)), "money")) {
-        kl_err_hint(p->err, "NUMERIC(19,2) holds the same values.");
+        kl_err_hint(p->err, "Use NUMERIC(19,2), which holds the same values.");
     }
     if (rc != KL_OK) {
         if (p->err) {
@@ -239,17 +240,17 @@ static enum kl_rc default_literal(struct kl_parser *p, struct kl_val *ret, bool 
 static enum kl_rc check_default(
     struct kl_parser *p, struct kl_slice column, struct kl_type type, enum kl_default_kind kind, int at) {
     static const char *const needs[] = {
-        [KL_DEFAULT_NOW] = "NOW() needs a TIMESTAMP, DATETIME, DATE, TIME or TEXT column",
-        [KL_DEFAULT_SNOWFLAKE] = "SNOWFLAKE_ID() is a 64-bit number and needs a BIGINT or TEXT column",
-        [KL_DEFAULT_SEQUENCE] = "an identity column is SMALLINT, INT or BIGINT",
-        [KL_DEFAULT_UUID_V7] = "UUID_V7() needs a UUID or TEXT column",
-        [KL_DEFAULT_ULID] = "ULID() and CURRENT_USER() need a TEXT column",
-        [KL_DEFAULT_CURRENT_USER] = "ULID() and CURRENT_USER() need a TEXT column",
+        [KL_DEFAULT_NOW] = "NOW() requires a TIMESTAMP, DATETIME, DATE, TIME or TEXT column",
+        [KL_DEFAULT_SNOWFLAKE] = "SNOWFLAKE_ID() is a 64-bit number and requires a BIGINT or TEXT column",
+        [KL_DEFAULT_SEQUENCE] = "an identity column must be SMALLINT, INT or BIGINT",
+        [KL_DEFAULT_UUID_V7] = "UUID_V7() requires a UUID or TEXT column",
+        [KL_DEFAULT_ULID] = "ULID() and CURRENT_USER() require a TEXT column",
+        [KL_DEFAULT_CURRENT_USER] = "ULID() and CURRENT_USER() require a TEXT column",
     };
     if (kl_default_fits(kind, type)) {
         return KL_OK;
     }
-    return kl_fail_at(p->err, KL_E_TYPE, at, "DEFAULT of column '%.*s': %s", KL_FMT(column), needs[kind]);
+    return kl_fail_at(p->err, KL_E_TYPE, at, "DEFAULT of column \"%.*s\": %s", KL_FMT(column), needs[kind]);
 }
 
 static bool column_ends(const struct kl_parser *p) {
@@ -299,7 +300,7 @@ enum kl_rc kl_sql__take_default(
     KL_TRY(simple_default(p, type, ret, &ret->value, &is));
     enum kl_rc rc = is ? KL_OK : kl_sql__take_default_expr(p, type, ret);
     if (rc != KL_OK) {
-        kl_err_prefix(p->err, "DEFAULT of column '%.*s'", KL_FMT(column));
+        kl_err_prefix(p->err, "DEFAULT of column \"%.*s\"", KL_FMT(column));
         return rc;
     }
     if (ret->kind != KL_DEFAULT_LITERAL) {
@@ -311,7 +312,7 @@ enum kl_rc kl_sql__take_default(
     }
     rc = kl_val_cast(&v, type, KL_CAST_ASSIGN, p->arena, &ret->value, p->err);
     if (rc != KL_OK) {
-        kl_err_prefix(p->err, "DEFAULT of column '%.*s'", KL_FMT(column));
+        kl_err_prefix(p->err, "DEFAULT of column \"%.*s\"", KL_FMT(column));
         if (p->err) {
             p->err->position = at;
         }
@@ -334,7 +335,8 @@ static enum kl_rc column_auto_increment(struct kl_parser *p, struct kl_column_de
     c->def.kind = KL_DEFAULT_SNOWFLAKE;
     if (p->tok.punct == '(') {
         KL_TRY(kl_sql__take_parens(p, &options));
-        p->plan->notice = "the options of an identity column have no effect, its ids are numbers that rise with time";
+        p->plan->notice =
+            "the options of an identity column have no effect; its IDs are numbers that increase with time";
     }
     return KL_OK;
 }
@@ -355,8 +357,7 @@ static enum kl_rc refuse_second_default(struct kl_parser *p, const struct kl_col
 static enum kl_rc column_check(struct kl_parser *p, struct kl_parsed_column *c, struct kl_slice label) {
     if (c->n_checks == KL_COLUMN_CHECKS_MAX) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p),
-            "a column may have at most %d CHECK constraints; others can stand in the list of "
-            "columns",
+            "a column may have at most %d CHECK constraints; declare the others as table constraints",
             KL_COLUMN_CHECKS_MAX);
     }
     struct kl_check_def *check = &c->checks[c->n_checks++];
@@ -389,7 +390,7 @@ static enum kl_rc constraint(
         if (rc != KL_E_DECLINED) {
             return rc;
         }
-        return kl_sql__refuse_here(p, "a generated column", "Compute it in a view or the query.");
+        return kl_sql__refuse_here(p, "a generated column", "Compute the value in a view or in the query.");
     } else if (kl_sql__take(p, "unique")) {
         if (kl_sql__at_word(p, "nulls") && !kl_sql__take(p, "nulls distinct")) {
             return refuse(p, "UNIQUE NULLS NOT DISTINCT");

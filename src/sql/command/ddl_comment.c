@@ -11,7 +11,7 @@ static enum kl_rc comment_text(struct kl_parser *p, struct kl_alter *a) {
     if (a->comment.len == 0 || !memchr(a->comment.ptr, 0, a->comment.len)) {
         return KL_OK;
     }
-    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "a comment cannot hold a NUL character");
+    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "a comment cannot contain a NUL character");
 }
 
 /* Consumes [[database.]namespace.]table.column. Sets *ret_at to the position of the column name. */
@@ -28,7 +28,7 @@ static enum kl_rc comment_column(struct kl_parser *p, struct kl_table_name *name
     } while (kl_sql__take_punct(p, '.'));
     if (n < 2) {
         return kl_fail_at(
-            p->err, KL_E_INVALID_SQL, at[0], "COMMENT ON COLUMN needs table.column or namespace.table.column");
+            p->err, KL_E_INVALID_SQL, at[0], "COMMENT ON COLUMN requires table.column or namespace.table.column");
     }
     *name = (struct kl_table_name){
         .ns = n > 2 ? parts[n - 3] : p->ctx->session->ns, .name = parts[n - 2], .position = at[0]};
@@ -52,7 +52,7 @@ static enum kl_rc check_comment(
         return kl_table_col(t, a->column) >= 0 ? KL_OK : kl_sql__no_column(t, KL_S(""), a->column, at[1], p->err);
     }
     if (view && !is_view) {
-        enum kl_rc rc = kl_fail_at(p->err, KL_E_EXEC, at[0], "'%.*s' is a table, not a view", KL_FMT(t->qualified));
+        enum kl_rc rc = kl_fail_at(p->err, KL_E_EXEC, at[0], "\"%.*s\" is a table, not a view", KL_FMT(t->qualified));
         kl_err_hint(p->err, "Use COMMENT ON TABLE.");
         return rc;
     }

@@ -21,7 +21,7 @@ static enum kl_rc take_action(struct kl_parser *p, enum kl_key_action *ret) {
     for (size_t i = 0; i < KL_LEN(words); i++) {
         if (kl_sql__take(p, words[i])) {
             *ret = (enum kl_key_action)i;
-            return p->tok.punct == '(' ? kl_sql__refuse_here(p, "SET NULL or SET DEFAULT of some columns", NULL)
+            return p->tok.punct == '(' ? kl_sql__refuse_here(p, "SET NULL or SET DEFAULT with a column list", NULL)
                                        : KL_OK;
         }
     }
@@ -146,7 +146,7 @@ enum kl_rc kl_sql__parse_set_constraints(struct kl_parser *p) {
     for (bool more = !kl_sql__take(p, "all"); more; more = kl_sql__take_punct(p, ',')) {
         bool deferrable = false;
         if (c->n == KEYS_MAX) {
-            return kl_fail(p->err, KL_E_TOO_LARGE, "SET CONSTRAINTS takes at most %d names, or ALL", KEYS_MAX);
+            return kl_fail(p->err, KL_E_TOO_LARGE, "SET CONSTRAINTS accepts at most %d names, or ALL", KEYS_MAX);
         }
         KL_TRY(take_constraint(p, &keys[c->n], &deferrable));
         immediate = deferrable ? immediate : keys[c->n].name;

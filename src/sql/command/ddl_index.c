@@ -7,7 +7,8 @@
 #include "sql/command/parse.h"
 #include "text/text.h"
 
-#define ONE_ORDER "the index is ascending with NULLs last and is read from either end, other orders are sorted"
+#define ONE_ORDER                                                                                                      \
+    "the index is ascending with NULLs last and can be scanned in either direction; other orders require a sort"
 #define LATER(p, feature) kl_sql__refuse_here(p, feature, NULL)
 
 static enum kl_rc may(struct kl_parser *p, const char *what) {
@@ -23,11 +24,11 @@ enum kl_rc kl_sql__may_index(struct kl_parser *p, struct kl_slice column, struct
     }
     struct kl_buf name = {0};
     kl_type_sql_name(type, &name);
-    enum kl_rc rc = kl_fail_at(p->err, KL_E_TYPE, position, "Column '%.*s' of type %.*s cannot be part of an index",
+    enum kl_rc rc = kl_fail_at(p->err, KL_E_TYPE, position, "column \"%.*s\" of type %.*s cannot be part of an index",
         KL_FMT(column), (int)name.len, name.data);
     kl_buf_deinit(&name);
     if (type.id == KL_T_EMBEDDING) {
-        kl_err_hint(p->err, "CREATE INDEX ON table USING hnsw (%.*s)", KL_FMT(column));
+        kl_err_hint(p->err, "Use CREATE INDEX ON table USING hnsw (%.*s).", KL_FMT(column));
     }
     return rc;
 }
@@ -36,7 +37,8 @@ static enum kl_rc push(
     struct kl_parser *p, const char *what, struct kl_key_columns *key, struct kl_slice name, int at) {
     for (size_t i = 0; i < key->n; i++) {
         if (kl_slice_eq(key->names[i], name)) {
-            return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "column '%.*s' is in the %s twice", KL_FMT(name), what);
+            return kl_fail_at(
+                p->err, KL_E_INVALID_SQL, at, "column \"%.*s\" appears twice in the %s", KL_FMT(name), what);
         }
     }
     if (key->n == KL_INDEX_COLS_MAX) {
@@ -88,7 +90,8 @@ static void take_operator_class(struct kl_parser *p) {
 
 static enum kl_rc refuse_expression(struct kl_parser *p) {
     return kl_sql__refuse_here(p, "an index on an expression",
-        "Keep the value in a column and index that. A CHECK holds it true: CHECK (email = lower(email)).");
+        "Store the value in a column and index that column. A constraint can enforce it: CHECK (email = "
+        "lower(email)).");
 }
 
 /* Consumes one index column with its operator class and sort order, and appends it to `key`. */
@@ -149,11 +152,11 @@ static enum kl_rc method(struct kl_parser *p, struct kl_index_def *def) {
         return def->unique ? LATER(p, "a UNIQUE text index") : KL_OK;
     }
     if (kl_sql__at_word(p, "ivfflat")) {
-        return kl_sql__refuse_here(p, "this index method", "Write USING hnsw (column vector_cosine_ops).");
+        return kl_sql__refuse_here(p, "this index method", "Use USING hnsw (column vector_cosine_ops).");
     }
     return p->tok.kind == KL_TOK_WORD || p->tok.kind == KL_TOK_IDENT
                ? kl_sql__refuse_here(p, "an index method other than btree, hnsw and text",
-                     "Leave USING out, or write USING text for searches with @@.")
+                     "Omit USING, or specify USING text for searches with @@.")
                : kl_sql__syntax_error(p);
 }
 
@@ -172,7 +175,7 @@ enum kl_rc kl_sql__plan_index(
         }
         if (col < 0) {
             return kl_fail_at(p->err, KL_E_INVALID_SQL, key->positions[i],
-                "system column '%.*s' cannot be part of an index", KL_FMT(key->names[i]));
+                "system column \"%.*s\" cannot be part of an index", KL_FMT(key->names[i]));
         }
         if (def.method != KL_INDEX_HNSW || t->cols[col].type.id != KL_T_EMBEDDING) {
             KL_TRY(kl_sql__may_index(p, key->names[i], t->cols[col].type, key->positions[i]));
@@ -195,7 +198,7 @@ static enum kl_rc indexable(struct kl_parser *p, const struct kl_table *t, int a
         return KL_OK;
     }
     return kl_fail_at(
-        p->err, KL_E_UNSUPPORTED, at, "indexes are not supported for STREAM tables: their rows are found by time");
+        p->err, KL_E_UNSUPPORTED, at, "indexes are not supported for STREAM tables: their rows are looked up by time");
 }
 
 /* Consumes the optional WITH (language = 'german') clause of a text index. */
@@ -223,8 +226,8 @@ static enum kl_rc text_options(struct kl_parser *p, struct kl_index_def *def) {
 static enum kl_rc tail(struct kl_parser *p, struct kl_index_def *def) {
     static const struct {
         const char *words, *feature, *hint;
-    } refused[] = {{"include", "INCLUDE", "Name the columns among those of the index."},
-        {"where", "a partial index (WHERE)", "Leave WHERE out."}, {"with", "WITH in CREATE INDEX", NULL},
+    } refused[] = {{"include", "INCLUDE", "Add the columns to the index key instead."},
+        {"where", "a partial index (WHERE)", "Omit the WHERE clause."}, {"with", "WITH in CREATE INDEX", NULL},
         {"tablespace", "TABLESPACE", NULL}, {"nulls not distinct", "NULLS NOT DISTINCT", NULL}};
     if (def->method == KL_INDEX_TEXT) {
         KL_TRY(text_options(p, def));
@@ -257,7 +260,7 @@ enum kl_rc kl_sql__parse_create_index(struct kl_parser *p, bool unique) {
         KL_TRY(kl_sql__take_spelled_name(p, &def.name));
         if (p->tok.punct == '.') {
             enum kl_rc rc = kl_sql__syntax_error(p);
-            kl_err_hint(p->err, "An index is made in the namespace of its table.");
+            kl_err_hint(p->err, "An index is always created in the namespace of its table.");
             return rc;
         }
     }
@@ -318,7 +321,7 @@ enum kl_rc kl_sql__parse_alter_index(struct kl_parser *p) {
     bool if_exists = kl_sql__take(p, "if exists");
     KL_TRY(kl_sql__take_table(p, &name));
     if (!kl_sql__take(p, "rename to")) {
-        return kl_sql__refuse_here(p, "this form of ALTER INDEX", "RENAME TO works.");
+        return kl_sql__refuse_here(p, "this form of ALTER INDEX", "Only RENAME TO is supported.");
     }
     KL_TRY(kl_sql__take_spelled_name(p, &a->new_name));
     KL_TRY(kl_sql__need_end(p));
@@ -356,9 +359,9 @@ enum kl_rc kl_sql__parse_drop_index(struct kl_parser *p) {
     KL_TRY(kl_sql__may_alter(p, t));
     if (index->constraint) {
         enum kl_rc rc = kl_fail_at(p->err, KL_E_EXEC, name.position,
-            "cannot drop index '%s': it enforces a UNIQUE constraint of table '%.*s'", index->name,
+            "cannot drop index \"%s\": it enforces a UNIQUE constraint of table \"%.*s\"", index->name,
             KL_FMT(t->qualified));
-        kl_err_hint(p->err, "ALTER TABLE %.*s DROP CONSTRAINT %s", KL_FMT(t->qualified), index->name);
+        kl_err_hint(p->err, "Use ALTER TABLE %.*s DROP CONSTRAINT %s instead.", KL_FMT(t->qualified), index->name);
         return rc;
     }
     p->plan->index_id = index->id;

@@ -24,7 +24,7 @@ static enum kl_rc parse_drop(struct kl_parser *p, bool only_empty) {
     p->plan->if_exists = kl_sql__take(p, "if exists");
     KL_TRY(kl_sql__take_spelled_name(p, &p->plan->name));
     if (p->tok.punct == ',') {
-        return kl_sql__refuse_here(p, "DROP SCHEMA of several schemas", "Write one DROP SCHEMA each.");
+        return kl_sql__refuse_here(p, "DROP SCHEMA of several schemas", "Use a separate DROP SCHEMA for each schema.");
     }
     p->plan->only_empty = !kl_sql__take(p, "cascade") && (kl_sql__take(p, "restrict") || only_empty);
     bool is_public = kl_cat_namespace(p->ctx->cat, p->plan->name) == NULL && kl_slice_ieq_str(p->plan->name, "public");

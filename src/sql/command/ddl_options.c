@@ -13,7 +13,7 @@
     "ACCESS_LEVEL, MAX_BUFFER, SCOPE, OWNER_COLUMN, ON_ERASE, HISTORY"
 
 static enum kl_rc twice(struct kl_parser *p, int at, const char *what) {
-    return kl_sql__bad_table(p, at, "%s is given more than once", what);
+    return kl_sql__bad_table(p, at, "%s is specified more than once", what);
 }
 
 /* Consumes an integer option value between 1 and `max`. */
@@ -76,8 +76,7 @@ static enum kl_rc flush_text(struct kl_parser *p, struct kl_table_clauses *c, st
         bool rows = kl_slice_ieq_str(key, "rows"), interval = kl_slice_ieq_str(key, "interval");
         if ((!rows && !interval) || !kl_parse_i64(value, &n)) {
             return kl_sql__bad_table(p, at,
-                "Invalid FLUSH_POLICY '%.*s'. Use 'rows:N', 'interval:SECONDS' or "
-                "'rows:N,interval:SECONDS'",
+                "invalid FLUSH_POLICY \"%.*s\"; expected 'rows:N', 'interval:SECONDS' or 'rows:N,interval:SECONDS'",
                 KL_FMT(kl_slice_head(part, 60)));
         }
         KL_TRY(set_flush(p, c, rows, n, at));
@@ -114,7 +113,7 @@ enum kl_rc kl_sql__access_level(struct kl_parser *p, struct kl_slice text, int p
         }
     }
     return kl_fail_at(p->err, KL_E_INVALID_SQL, position,
-        "Invalid access level '%.*s'. Supported: PUBLIC, PRIVATE, RESTRICTED, DBA", KL_FMT(kl_slice_head(text, 60)));
+        "invalid access level \"%.*s\"; expected PUBLIC, PRIVATE, RESTRICTED or DBA", KL_FMT(kl_slice_head(text, 60)));
 }
 
 static enum kl_rc set_type(struct kl_parser *p, struct kl_table_clauses *c, struct kl_slice text, int at) {
@@ -139,7 +138,7 @@ static enum kl_rc set_storage(struct kl_parser *p, struct kl_table_clauses *c, s
         bool ok =
             (ch >= 'a' && ch <= 'z') || (ch >= 'A' && ch <= 'Z') || (ch >= '0' && ch <= '9') || ch == '_' || ch == '-';
         if (!ok) {
-            return kl_sql__bad_table(p, at, "Invalid storage id '%.*s'", KL_FMT(kl_slice_head(text, 60)));
+            return kl_sql__bad_table(p, at, "invalid storage id \"%.*s\"", KL_FMT(kl_slice_head(text, 60)));
         }
     }
     if (!kl_cat_storage(p->ctx->cat, text)) {
@@ -154,7 +153,7 @@ static enum kl_rc set_flag(struct kl_parser *p, bool *ret) {
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_text(p, &text));
     if (!kl_slice_ieq_str(text, "true") && !kl_slice_ieq_str(text, "false")) {
-        return kl_sql__bad_table(p, at, "expected TRUE or FALSE, got '%.*s'", KL_FMT(kl_slice_head(text, 60)));
+        return kl_sql__bad_table(p, at, "expected TRUE or FALSE, got \"%.*s\"", KL_FMT(kl_slice_head(text, 60)));
     }
     *ret = kl_slice_ieq_str(text, "true");
     return KL_OK;
@@ -172,7 +171,7 @@ static enum kl_rc set_scope(struct kl_parser *p, struct kl_table_clauses *c) {
     if (c->options.shared_scope || kl_slice_ieq_str(text, "user")) {
         return KL_OK;
     }
-    return kl_sql__bad_table(p, at, "Invalid SCOPE '%.*s'. Supported: USER, SHARED", KL_FMT(kl_slice_head(text, 60)));
+    return kl_sql__bad_table(p, at, "invalid SCOPE \"%.*s\"; expected USER or SHARED", KL_FMT(kl_slice_head(text, 60)));
 }
 
 static enum kl_rc set_on_erase(struct kl_parser *p, struct kl_table_clauses *c) {
@@ -186,8 +185,8 @@ static enum kl_rc set_on_erase(struct kl_parser *p, struct kl_table_clauses *c) 
             return KL_OK;
         }
     }
-    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "Invalid ON_ERASE '%.*s'. Supported: 'DELETE', 'SET NULL', 'KEEP'",
-        KL_FMT(kl_slice_head(text, 60)));
+    return kl_fail_at(p->err, KL_E_INVALID_SQL, at,
+        "invalid ON_ERASE \"%.*s\"; expected 'DELETE', 'SET NULL' or 'KEEP'", KL_FMT(kl_slice_head(text, 60)));
 }
 
 enum kl_rc kl_sql__take_owner_option(struct kl_parser *p, struct kl_slice name, struct kl_table_clauses *c) {
@@ -196,7 +195,7 @@ enum kl_rc kl_sql__take_owner_option(struct kl_parser *p, struct kl_slice name, 
         return KL_E_DECLINED;
     }
     if (column ? c->owner_column.ptr != NULL : c->has_on_erase) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "%s is given more than once",
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "%s is specified more than once",
             column ? "OWNER_COLUMN" : "ON_ERASE");
     }
     if (!column) {
@@ -286,7 +285,7 @@ enum kl_rc kl_sql__parse_table_clauses(struct kl_parser *p, struct kl_table_clau
             c->has_on_commit = true;
             p->plan->drop_on_commit = kl_sql__take(p, "drop");
             if (!p->plan->drop_on_commit && !kl_sql__take(p, "preserve rows")) {
-                return kl_sql__refuse_here(p, "this form of ON COMMIT", "DROP and PRESERVE ROWS work.");
+                return kl_sql__refuse_here(p, "this form of ON COMMIT", "Only DROP and PRESERVE ROWS are supported.");
             }
         } else if (kl_sql__take(p, "ephemeral")) {
             c->ephemeral = true;
@@ -296,7 +295,7 @@ enum kl_rc kl_sql__parse_table_clauses(struct kl_parser *p, struct kl_table_clau
             struct kl_slice engine;
             KL_TRY(kl_sql__take_name(p, &engine));
             return kl_fail_at(p->err, KL_E_UNSUPPORTED, at,
-                "USING %.*s is not available: there is one kind of storage engine", KL_FMT(engine));
+                "USING %.*s is not available: there is only one storage engine", KL_FMT(engine));
         } else {
             return kl_sql__syntax_error(p);
         }

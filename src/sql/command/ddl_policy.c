@@ -52,7 +52,7 @@ static enum kl_rc may_have_policies(struct kl_parser *p, const struct kl_table *
     }
     if (kl_table_is_for_admins(t)) {
         return kl_fail(
-            p->err, KL_E_INVALID_SQL, "%s is for administrators alone: no policy can open it", t->qualified.ptr);
+            p->err, KL_E_INVALID_SQL, "%s is restricted to administrators and cannot have policies", t->qualified.ptr);
     }
     return KL_OK;
 }
@@ -105,8 +105,8 @@ static enum kl_rc take_roles(struct kl_parser *p, struct kl_policy *policy) {
         }
         if (i == KL_LEN(known)) {
             kl_fail_at(p->err, KL_E_NOT_FOUND, at, "role \"%.*s\" does not exist", KL_FMT(kl_slice_head(name, 64)));
-            kl_err_hint(
-                p->err, "A policy is TO PUBLIC, authenticated or anon. For one person, compare CURRENT_USER().");
+            kl_err_hint(p->err, "Use TO PUBLIC, authenticated or anon. To match a single user, compare CURRENT_USER() "
+                                "in the condition.");
             return KL_E_NOT_FOUND;
         }
         policy->roles |= known[i].roles;
@@ -165,12 +165,12 @@ static enum kl_rc take_clauses(struct kl_parser *p, struct kl_policy given) {
     KL_TRY(kl_sql__need_end(p));
     if (policy->commands == KL_POLICY_INSERT && policy->using[0] != '\0') {
         kl_fail(p->err, KL_E_INVALID_SQL, "only WITH CHECK expression allowed for INSERT");
-        kl_err_hint(p->err, "USING is for rows that are there, WITH CHECK for rows that are written.");
+        kl_err_hint(p->err, "USING applies to existing rows, and WITH CHECK applies to rows that are being written.");
         return KL_E_INVALID_SQL;
     }
     if (!(policy->commands & (KL_POLICY_INSERT | KL_POLICY_UPDATE)) && policy->check[0] != '\0') {
         kl_fail(p->err, KL_E_INVALID_SQL, "WITH CHECK cannot be applied to SELECT or DELETE");
-        kl_err_hint(p->err, "USING is for rows that are there, WITH CHECK for rows that are written.");
+        kl_err_hint(p->err, "USING applies to existing rows, and WITH CHECK applies to rows that are being written.");
         return KL_E_INVALID_SQL;
     }
     p->plan->alter->policy = policy;
@@ -210,7 +210,7 @@ enum kl_rc kl_sql__parse_create_policy(struct kl_parser *p) {
     }
     if (p->tok.punct == ',') {
         enum kl_rc rc = kl_sql__syntax_error(p);
-        kl_err_hint(p->err, "A policy is FOR one command, or FOR ALL: make one for each.");
+        kl_err_hint(p->err, "A policy applies to one command or to ALL. Create a separate policy for each command.");
         return rc;
     }
     return take_clauses(p, policy);
@@ -254,7 +254,8 @@ enum kl_rc kl_sql__take_row_security(struct kl_parser *p, struct kl_table *t, st
         *a = (struct kl_alter){.op = KL_ALTER_ROW_SECURITY, .row_security = KL_ROW_SECURITY_ENABLED};
     } else if (kl_sql__take(p, "disable row level security")) {
         *a = (struct kl_alter){.op = KL_ALTER_ROW_SECURITY, .row_security = KL_ROW_SECURITY_DISABLED};
-        p->plan->notice = "the table is closed to users now; ENABLE ROW LEVEL SECURITY lets its policies open it";
+        p->plan->notice =
+            "users can no longer access the table; ENABLE ROW LEVEL SECURITY restores access through its policies";
     } else {
         return KL_E_DECLINED;
     }

@@ -19,7 +19,8 @@ void kl_sql__without_sequence(struct kl_parser *p, struct kl_column_def *c) {
     if (c->def.kind == KL_DEFAULT_SEQUENCE) {
         c->def = (struct kl_default){.kind = KL_DEFAULT_SNOWFLAKE};
         c->type = KL_TYPE(BIGINT);
-        p->plan->notice = "ids of a STREAM table do not count 1, 2, 3: they are BIGINTs that rise with time";
+        p->plan->notice =
+            "a STREAM table does not generate consecutive IDs; its IDs are BIGINTs that increase with time";
     }
 }
 
@@ -73,7 +74,7 @@ static enum kl_rc take_option(struct kl_parser *p, struct options *o) {
         p->plan->notice = "a sequence is named after its table and column";
         return kl_sql__take_table(p, &name);
     } else if (kl_sql__at_word(p, "cycle")) {
-        return kl_sql__refuse_here(p, "CYCLE", "Ids are given once.");
+        return kl_sql__refuse_here(p, "CYCLE", "A sequence never reuses its values.");
     } else if (!kl_sql__take(p, "no cycle")) {
         return KL_E_DECLINED;
     }
@@ -93,8 +94,8 @@ static enum kl_rc end_options(struct kl_parser *p, const struct options *o) {
     }
     if (s->min < -type_max - 1 || KL_MIN(s->start, s->first) < s->min || KL_MAX(s->start, s->first) > max) {
         return kl_fail(p->err, KL_E_INVALID_SQL,
-            "START and RESTART of a sequence must lie between its MINVALUE (%lld) and MAXVALUE (%lld), and these fit "
-            "its column",
+            "START and RESTART of a sequence must be between its MINVALUE (%lld) and MAXVALUE (%lld), which must fit "
+            "the column's type",
             (long long)s->min, (long long)max);
     }
     return KL_OK;
@@ -133,8 +134,8 @@ static enum kl_rc add_identity(
     struct kl_parser *p, const struct kl_table *t, const struct kl_column *c, struct kl_alter *a) {
     if (c->nullable || c->def.kind != KL_DEFAULT_NONE || !kl_type_is_integer(c->type.id) || !kl_table_is_stored(t)) {
         return kl_fail(p->err, KL_E_EXEC,
-            "Column '%s' cannot become an identity: that takes an integer of a USER or SHARED table that is NOT NULL "
-            "and has no DEFAULT",
+            "column \"%s\" cannot become an identity column: it must be a NOT NULL integer column without a DEFAULT in "
+            "a USER or SHARED table",
             c->name);
     }
     enum kl_rc rc = kl_sql__take_identity(p, c->type, &a->def);
@@ -142,7 +143,7 @@ static enum kl_rc add_identity(
 }
 
 static enum kl_rc not_identity(struct kl_parser *p, const struct kl_column *c) {
-    return kl_fail(p->err, KL_E_EXEC, "Column '%s' is not an identity column", c->name);
+    return kl_fail(p->err, KL_E_EXEC, "column \"%s\" is not an identity column", c->name);
 }
 
 enum kl_rc kl_sql__alter_identity(

@@ -103,7 +103,7 @@ enum kl_rc kl_sql__bind_part(struct kl_parser *p, const struct kl_sql_ctx *ctx, 
     KL_TRY(kl_sql__bind_query(ctx, &in, &p->plan->query, p->err));
     if (p->plan->query->kind != KL_PLAN_SELECT && p->plan->query->kind != KL_PLAN_DUCK) {
         int at = (int)(query.ptr - p->stmt.ptr) + 1;
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "only a SELECT can stand here");
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "only a SELECT is allowed here");
     }
     return KL_OK;
 }
@@ -146,7 +146,7 @@ enum kl_rc kl_sql__take_name_list(struct kl_parser *p) {
             }
         }
         if (rc == KL_OK && n == KL_ROW_MAX_COLS) {
-            rc = kl_fail_at(p->err, KL_E_INVALID_SQL, at, "at most %d columns", KL_ROW_MAX_COLS);
+            rc = kl_fail_at(p->err, KL_E_INVALID_SQL, at, "a column list may have at most %d columns", KL_ROW_MAX_COLS);
         }
         if (rc != KL_OK) {
             return rc;

@@ -35,7 +35,8 @@ enum kl_rc kl_sql__take_storage_id(struct kl_parser *p, struct kl_slice *ret) {
     }
     if (!ok) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at,
-            "Invalid storage id '%.*s': 1 to %d letters, digits, '_' or '-'", KL_FMT(kl_slice_head(id, 60)), MAX_ID);
+            "invalid storage id \"%.*s\": expected 1 to %d letters, digits, '_' or '-'", KL_FMT(kl_slice_head(id, 60)),
+            MAX_ID);
     }
     *ret = id;
     return KL_OK;
@@ -52,14 +53,14 @@ static enum kl_rc take_value(struct kl_parser *p, const char *what, const char *
     int at = kl_sql__here(p);
     struct kl_slice s;
     if (*ret) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "%s is given more than once", what);
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "%s is specified more than once", what);
     }
     kl_sql__take_op(p, "=");
     at = kl_sql__here(p);
     KL_TRY(kl_sql__take_string(p, &s));
     if (s.len > MAX_TEXT || (s.len > 0 && memchr(s.ptr, 0, s.len))) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "%s must be a text of at most %d bytes without NUL characters",
-            what, MAX_TEXT);
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, at,
+            "%s must be a string of at most %d bytes without NUL characters", what, MAX_TEXT);
     }
     *ret = s.ptr;
     return KL_OK;
@@ -102,7 +103,7 @@ static enum kl_rc take_kind(struct kl_parser *p, struct kl_storage *s) {
     struct kl_slice type;
     int at = kl_sql__here(p);
     if (s->type) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "TYPE is given more than once");
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "TYPE is specified more than once");
     }
     kl_sql__take_op(p, "=");
     KL_TRY(kl_sql__take_text(p, &type));
@@ -139,16 +140,16 @@ static enum kl_rc create_clause(struct kl_parser *p, struct kl_storage *s, struc
 static enum kl_rc fold_clauses(struct kl_parser *p, struct kl_storage *s, const struct clauses *c) {
     bool files = strcmp(s->type, "filesystem") == 0;
     if (files && (c->bucket || c->region)) {
-        return kl_fail(
-            p->err, KL_E_INVALID_SQL, "%s is not for storages of TYPE filesystem", c->bucket ? "BUCKET" : "REGION");
+        return kl_fail(p->err, KL_E_INVALID_SQL, "%s is not allowed for storages of TYPE filesystem",
+            c->bucket ? "BUCKET" : "REGION");
     }
     if (files && s->base_directory && s->base_directory[0] == '~') {
-        kl_fail(p->err, KL_E_INVALID_SQL, "PATH is taken as it is written, and '~' has no meaning in it");
-        kl_err_hint(p->err, "Write the whole path, from / on.");
+        kl_fail(p->err, KL_E_INVALID_SQL, "PATH is used literally, so '~' is not expanded");
+        kl_err_hint(p->err, "Specify an absolute path.");
         return KL_E_INVALID_SQL;
     }
     if (c->bucket && s->base_directory) {
-        return kl_fail(p->err, KL_E_INVALID_SQL, "PATH and BUCKET say the same: give one of them");
+        return kl_fail(p->err, KL_E_INVALID_SQL, "PATH and BUCKET cannot be specified together");
     }
     if (c->bucket) {
         const char *scheme = "az://";
@@ -168,7 +169,7 @@ static enum kl_rc fold_clauses(struct kl_parser *p, struct kl_storage *s, const 
     }
     if (s->config) {
         return kl_fail(
-            p->err, KL_E_INVALID_SQL, "REGION and CONFIG cannot be given together: put \"region\" into CONFIG");
+            p->err, KL_E_INVALID_SQL, "REGION and CONFIG cannot be specified together; put \"region\" into CONFIG");
     }
     struct kl_buf json = {0};
     struct kl_slice text;
@@ -206,7 +207,7 @@ enum kl_rc kl_sql__parse_create_storage(struct kl_parser *p) {
         KL_TRY(create_clause(p, s, &c));
     }
     if (!s->type) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "CREATE STORAGE needs TYPE filesystem, s3, gcs or azure");
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "CREATE STORAGE requires TYPE filesystem, s3, gcs or azure");
     }
     KL_TRY(fold_clauses(p, s, &c));
     return kl_sql__need_end(p);

@@ -90,7 +90,7 @@ static enum kl_rc push_unique(
         struct kl_column_def *col = find_column(c, key->names[i]);
         if (!col) {
             return kl_sql__bad_table(
-                p, key->positions[i], "UNIQUE column '%.*s' not found in column list", KL_FMT(key->names[i]));
+                p, key->positions[i], "UNIQUE column \"%.*s\" not found in column list", KL_FMT(key->names[i]));
         }
         KL_TRY(kl_sql__may_index(p, col->name, col->type, key->positions[i]));
         cols[i] = key->names[i];
@@ -152,7 +152,7 @@ static enum kl_rc push_check(
     if (check.name.len == 0) {
         KL_TRY(make_check_name(p, c, column, &check.name));
     } else if (check_name_taken(c, check.name)) {
-        return kl_sql__bad_table(p, at, "constraint \"%.*s\" is given twice", KL_FMT(check.name));
+        return kl_sql__bad_table(p, at, "constraint \"%.*s\" is specified twice", KL_FMT(check.name));
     }
     c->checks[c->n_checks++] = check;
     return KL_OK;
@@ -261,7 +261,7 @@ static enum kl_rc check_stream(struct kl_parser *p, const struct kl_table_clause
         return kl_sql__bad_table(p, 0, "STREAM tables must specify 'TTL_SECONDS'");
     }
     if (c->has_flush) {
-        p->plan->notice = "FLUSH_POLICY has no effect, rows of STREAM tables are never flushed";
+        p->plan->notice = "FLUSH_POLICY has no effect, because rows of STREAM tables are never flushed";
     }
     if (c->has_retention) {
         return kl_sql__bad_table(p, 0, "DELETED_RETENTION_HOURS is not supported for STREAM tables");
@@ -291,7 +291,7 @@ static enum kl_rc check_clauses(struct kl_parser *p, const struct kl_table_claus
         return kl_sql__bad_table(p, 0, "ACCESS_LEVEL is only supported for SHARED tables");
     }
     if (c->has_on_erase && c->owner_column.len == 0) {
-        return kl_sql__bad_table(p, 0, "ON_ERASE needs an OWNER_COLUMN");
+        return kl_sql__bad_table(p, 0, "ON_ERASE requires an OWNER_COLUMN");
     }
     if (c->has_user_storage && c->type != KL_TABLE_USER) {
         return kl_sql__bad_table(p, 0, "USE_USER_STORAGE is only supported for USER tables");
@@ -338,14 +338,14 @@ static enum kl_rc check_table(
 static enum kl_rc check_constraints(struct kl_parser *p, const struct columns *c) {
     if (p->plan->create->type == KL_TABLE_STREAM && c->n_uniques > 0) {
         return kl_sql__bad_table(
-            p, c->unique_at[0], "UNIQUE is not supported for STREAM tables: their rows are found by time only");
+            p, c->unique_at[0], "UNIQUE is not supported for STREAM tables: their rows are looked up by time only");
     }
     for (size_t i = 0; i < c->n_uniques; i++) {
         for (size_t k = 0; k < i + c->n_checks && c->uniques[i].name.len > 0; k++) {
             struct kl_slice other = k < i ? c->uniques[k].name : c->checks[k - i].name;
             if (kl_slice_ieq(other, c->uniques[i].name)) {
                 return kl_sql__bad_table(
-                    p, c->unique_at[i], "constraint \"%.*s\" is given twice", KL_FMT(c->uniques[i].name));
+                    p, c->unique_at[i], "constraint \"%.*s\" is specified twice", KL_FMT(c->uniques[i].name));
             }
         }
     }
@@ -427,9 +427,9 @@ static enum kl_rc take_temporary_name(struct kl_parser *p, struct kl_table_name 
     char ns[KL_TEMPORARY_NAME_BYTES];
     name->position = kl_sql__here(p);
     if (c == NULL) {
-        kl_fail(p->err, KL_E_UNSUPPORTED,
-            "a temporary table lasts as long as its connection, and a request over HTTP has none");
-        kl_err_hint(p->err, "Connect by PostgreSQL's protocol, or take WITH, or a table that you drop afterwards.");
+        kl_fail(p->err, KL_E_UNSUPPORTED, "temporary tables require a connection and cannot be created over HTTP");
+        kl_err_hint(p->err,
+            "Connect with PostgreSQL's protocol, use a WITH query, or create an ordinary table and drop it afterward.");
         return KL_E_UNSUPPORTED;
     }
     if (kl_sql__take(p, "pg_temp")) {
@@ -473,8 +473,8 @@ static enum kl_rc create_table(struct kl_parser *p, enum kl_table_type prefix, b
         KL_TRY(create_columns(p, &name, cols, &clauses));
     }
     if (temporary ? clauses.type != KL_TABLE_USER : clauses.has_on_commit) {
-        return kl_sql__bad_table(
-            p, 0, temporary ? "a temporary table is a USER table" : "ON COMMIT can only be used on temporary tables");
+        return kl_sql__bad_table(p, 0,
+            temporary ? "a temporary table must be a USER table" : "ON COMMIT can only be used on temporary tables");
     }
     return kl_sql__table_label(p, &name, &p->plan->name);
 }

@@ -33,10 +33,11 @@ static enum kl_rc take_token(struct kl_parser *p, enum kl_plan_kind kind) {
     }
     if (!is_plain) {
         return kl_fail_at(p->err, KL_E_INVALID_INPUT, at,
-            "The name of a token has 1 to %d bytes, and no control characters", KL_AGENT_NAME_MAX);
+            "a token name must have 1 to %d bytes and no control characters", KL_AGENT_NAME_MAX);
     }
     if (kind == KL_PLAN_CREATE_TOKEN && kl_agent_is_id(name)) {
-        return kl_fail_at(p->err, KL_E_INVALID_INPUT, at, "A name of 16 hex digits would be taken for a token's id");
+        return kl_fail_at(p->err, KL_E_INVALID_INPUT, at,
+            "a token name cannot consist of 16 hexadecimal digits, because it would be mistaken for a token ID");
     }
     if (!kl_sql__take(p, "for user")) {
         return KL_OK;
@@ -49,7 +50,7 @@ static enum kl_rc take_limit(struct kl_parser *p, const char *name, uint64_t *re
     int64_t rows = 0;
     enum kl_rc rc = kl_sql__take(p, "null") ? KL_OK : kl_sql__take_count(p, name, 1, INT64_MAX / 2, &rows);
     if (rc != KL_OK) {
-        kl_err_hint(p->err, "%s takes rows an hour, or NULL for no limit.", name);
+        kl_err_hint(p->err, "Set %s to a number of rows per hour, or to NULL for no limit.", name);
     }
     *ret = (uint64_t)rows;
     return rc;
@@ -72,8 +73,8 @@ static enum kl_rc take_expiry(struct kl_parser *p, int64_t *ret_us) {
     if (is_later) {
         return KL_OK;
     }
-    return kl_fail_at(p->err, KL_E_INVALID_INPUT, at,
-        "EXPIRES takes how long the token lasts, such as '12 hours' or '30 days', or 'never'");
+    return kl_fail_at(
+        p->err, KL_E_INVALID_INPUT, at, "EXPIRES must be a duration, such as '12 hours' or '30 days', or 'never'");
 }
 
 /* Consumes the value of one token option into plan->token. */
@@ -118,11 +119,12 @@ static enum kl_rc take_options(struct kl_parser *p, enum option last) {
         }
         if (i > last) {
             return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "%s",
-                last == NAMESPACE ? "Options of a token: SCOPE, EXPIRES, NAMESPACE, MAX_READS, MAX_WRITES"
-                                  : "ALTER TOKEN sets MAX_READS and MAX_WRITES. For anything else make a new token");
+                last == NAMESPACE
+                    ? "unknown token option; expected SCOPE, EXPIRES, NAMESPACE, MAX_READS or MAX_WRITES"
+                    : "ALTER TOKEN can only set MAX_READS and MAX_WRITES; create a new token to change other options");
         }
         if (given & 1u << i) {
-            return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "Option %s is given twice", names[i]);
+            return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "option %s is specified twice", names[i]);
         }
         given |= 1u << i;
         KL_TRY(kl_sql__need_op(p, "="));

@@ -12,7 +12,7 @@ static enum kl_rc take_label(struct kl_parser *p, const char **ret) {
     if (strlen(*ret) == s.len) {
         return KL_OK;
     }
-    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "a label cannot hold a NUL character");
+    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "an enum label cannot contain a NUL character");
 }
 
 /* Starts the plan and consumes the type name. Changing a type changes every table that uses it, so the caller must be
@@ -49,7 +49,8 @@ enum kl_rc kl_sql__parse_create_type(struct kl_parser *p) {
     KL_TRY(begin_statement(p, KL_PLAN_CREATE_TYPE, KL_ENUM_CREATE));
     struct kl_enum_change *x = p->plan->enum_change;
     if (!kl_sql__take(p, "as enum")) {
-        return kl_sql__refuse_here(p, "CREATE TYPE of anything but an ENUM", "A JSON column holds a composite value.");
+        return kl_sql__refuse_here(
+            p, "CREATE TYPE of anything but an ENUM", "Use a JSON column to store a composite value.");
     }
     x->labels = KL_ARENA_ARRAY(p->arena, const char *, KL_ENUM_LABELS_MAX);
     if (!x->labels) {
@@ -58,7 +59,7 @@ enum kl_rc kl_sql__parse_create_type(struct kl_parser *p) {
     KL_TRY(kl_sql__need_punct(p, '('));
     for (bool more = p->tok.punct != ')'; more; more = kl_sql__take_punct(p, ',')) {
         if (x->n_labels == KL_ENUM_LABELS_MAX) {
-            return kl_fail(p->err, KL_E_TOO_LARGE, "An enum may have at most %d labels", KL_ENUM_LABELS_MAX);
+            return kl_fail(p->err, KL_E_TOO_LARGE, "an enum may have at most %d labels", KL_ENUM_LABELS_MAX);
         }
         KL_TRY(take_label(p, &x->labels[x->n_labels++]));
     }
@@ -90,7 +91,8 @@ enum kl_rc kl_sql__parse_alter_type(struct kl_parser *p) {
             return kl_sql__no_room(p->err);
         }
     } else {
-        return kl_sql__refuse_here(p, "this form of ALTER TYPE", "ADD VALUE, RENAME VALUE and RENAME TO are.");
+        return kl_sql__refuse_here(
+            p, "this form of ALTER TYPE", "Only ADD VALUE, RENAME VALUE and RENAME TO are supported.");
     }
     return kl_sql__need_end(p);
 }
@@ -123,7 +125,7 @@ enum kl_rc kl_sql__take_enum(struct kl_parser *p, const struct kl_enum **ret) {
     p->scan = look.scan;
     p->tok = look.tok;
     if (p->tok.punct == '[' || kl_sql__at_word(p, "array")) {
-        return kl_sql__refuse_here(p, "an array column", "A JSON column holds a list.");
+        return kl_sql__refuse_here(p, "an array column", "Use a JSON column to store a list.");
     }
     *ret = kl_enum_dup(e, p->arena);
     return *ret ? KL_OK : kl_sql__no_room(p->err);

@@ -66,7 +66,7 @@ static enum kl_rc role(struct kl_parser *p) {
     KL_TRY(kl_sql__take_text(p, &name));
     if (!kl_role_parse(name, &u->role)) {
         return kl_fail_at(
-            p->err, KL_E_INVALID_SQL, at, "Unknown role '%.*s'. Roles: user, service, dba, system", KL_FMT(name));
+            p->err, KL_E_INVALID_SQL, at, "unknown role \"%.*s\"; expected user, service, dba or system", KL_FMT(name));
     }
     if (u->role == KL_ROLE_SYSTEM && p->ctx->session->role != KL_ROLE_SYSTEM) {
         return kl_fail_at(p->err, KL_E_PERMISSION_DENIED, at, "DBA cannot grant System role");
@@ -98,7 +98,7 @@ static enum kl_rc acts_for(struct kl_parser *p) {
         return KL_OK;
     }
     return kl_fail_at(p->err, KL_E_INVALID_INPUT, at,
-        "FOR takes the name of a user, with %% for any text, of 1 to %d bytes", KL_USER_ID_MAX);
+        "FOR requires a user name pattern, in which %% matches any characters, of 1 to %d bytes", KL_USER_ID_MAX);
 }
 
 enum kl_rc kl_sql__parse_create_user(struct kl_parser *p) {
@@ -229,7 +229,8 @@ static enum kl_rc may_alter(struct kl_parser *p) {
         return KL_OK;
     }
     return kl_fail(p->err, KL_E_PERMISSION_DENIED,
-        "To change your own password, end the statement with OLD PASSWORD and the one that you have");
+        "changing your own password requires OLD PASSWORD, followed by your current password, at the end of the "
+        "statement");
 }
 
 enum kl_rc kl_sql__parse_alter_user(struct kl_parser *p) {
@@ -248,7 +249,7 @@ enum kl_rc kl_sql__parse_alter_user(struct kl_parser *p) {
         KL_TRY(change(p));
     } while (p->tok.kind != KL_TOK_END && p->tok.punct != ';');
     if (u->old_password.ptr && !u->set_password) {
-        return kl_fail(p->err, KL_E_INVALID_SQL, "OLD PASSWORD goes with a new PASSWORD");
+        return kl_fail(p->err, KL_E_INVALID_SQL, "OLD PASSWORD requires a new PASSWORD");
     }
     KL_TRY(may_alter(p));
     return kl_sql__need_end(p);
@@ -272,7 +273,7 @@ static enum kl_rc storage_column(struct kl_parser *p, bool *ret_table) {
     if (*ret_table || kl_slice_eq_str(mode, "region")) {
         return KL_OK;
     }
-    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "storage_mode is 'table' or 'region'");
+    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "storage_mode must be 'table' or 'region'");
 }
 
 /* Builds the same plan as ALTER USER .. SET STORAGE. */

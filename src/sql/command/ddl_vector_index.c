@@ -67,8 +67,7 @@ enum kl_rc kl_sql__take_hnsw(struct kl_parser *p, struct kl_key_columns *key, st
     }
     if (p->tok.punct != ')') {
         return kl_sql__refuse_here(p, p->tok.punct == ',' ? "a vector index on several columns" : "this operator class",
-            "Write USING hnsw (column), with vector_cosine_ops for <=>, vector_l2_ops for <-> or vector_ip_ops for "
-            "<#>.");
+            "Use USING hnsw (column), with vector_cosine_ops for <=>, vector_l2_ops for <-> or vector_ip_ops for <#>.");
     }
     KL_TRY(kl_sql__need_punct(p, ')'));
     KL_TRY(options(p, &h));
@@ -118,7 +117,7 @@ enum kl_rc kl_sql__create_vector_index(struct kl_parser *p, struct kl_table *t) 
             h.metric = kl_sql__take(p, metrics[i].word) ? (enum kl_metric)i : h.metric;
         }
         if (h.metric == 0) {
-            return kl_sql__refuse_here(p, "this metric", "USING COSINE, L2 or DOT.");
+            return kl_sql__refuse_here(p, "this metric", "Specify USING COSINE, L2 or DOT.");
         }
     }
     KL_TRY(set_options(p, &def, h));
@@ -139,6 +138,6 @@ enum kl_rc kl_sql__drop_vector_index(struct kl_parser *p, struct kl_table *t) {
                 p, kl_arena_printf(p->arena, "Vector index disabled on %s.%.*s", t->qualified.ptr, KL_FMT(name)));
         }
     }
-    return kl_fail_at(
-        p->err, KL_E_NOT_FOUND, at, "column '%.*s' of table '%s' has no vector index", KL_FMT(name), t->qualified.ptr);
+    return kl_fail_at(p->err, KL_E_NOT_FOUND, at, "column \"%.*s\" of table \"%s\" has no vector index", KL_FMT(name),
+        t->qualified.ptr);
 }

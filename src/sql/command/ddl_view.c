@@ -19,14 +19,14 @@ static enum kl_rc options(struct kl_parser *p) {
     }
     if (!invoker || p->tok.punct != ')') {
         return kl_fail_at(
-            p->err, KL_E_UNSUPPORTED, at, "of the options of a view only WITH (security_invoker = true) is available");
+            p->err, KL_E_UNSUPPORTED, at, "the only supported view option is WITH (security_invoker = true)");
     }
     return kl_sql__need_punct(p, ')');
 }
 
 static enum kl_rc check_name(struct kl_parser *p, const struct kl_table_name *name) {
     if (kl_namespace_is_system(name->ns)) {
-        return kl_fail_at(p->err, KL_E_EXEC, name->position, "Cannot create view '%.*s.%.*s' in a system namespace",
+        return kl_fail_at(p->err, KL_E_EXEC, name->position, "cannot create view \"%.*s.%.*s\" in a system namespace",
             KL_FMT(name->ns), KL_FMT(name->name));
     }
     KL_TRY(kl_name_check("view", name->name, p->err));
@@ -35,7 +35,7 @@ static enum kl_rc check_name(struct kl_parser *p, const struct kl_table_name *na
         return KL_OK; /* the catalog decides whether an existing view may be replaced */
     }
     enum kl_rc rc = kl_fail_at(p->err, KL_E_EXISTS, name->position, "Table %.*s already exists", KL_FMT(t->qualified));
-    kl_err_hint(p->err, "Tables and views share their names: choose another.");
+    kl_err_hint(p->err, "Tables and views cannot have the same name. Choose a different name.");
     return rc;
 }
 
@@ -76,7 +76,8 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool replace) {
     KL_TRY(check_name(p, &name));
     KL_TRY(take_view_query(p, &text));
     if (p->plan->query->kind == KL_PLAN_DUCK && p->plan->query->duck->n_files > 0) {
-        return kl_fail(p->err, KL_E_INVALID_SQL, "a view cannot read files: CREATE TABLE .. AS keeps what is in them");
+        return kl_fail(
+            p->err, KL_E_INVALID_SQL, "a view cannot read files; use CREATE TABLE .. AS to store their contents");
     }
     KL_TRY(kl_sql__check_name_list(p, "CREATE VIEW"));
     if (p->plan->n_columns > 0) {
@@ -92,7 +93,7 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool replace) {
 enum kl_rc kl_sql__parse_drop_view(struct kl_parser *p) {
     struct kl_table_name name;
     if (!kl_role_is_admin(p->ctx->session->role)) {
-        return kl_fail(p->err, KL_E_PERMISSION_DENIED, "Only DBA or System roles can drop views");
+        return kl_fail(p->err, KL_E_PERMISSION_DENIED, "only DBA or System roles can drop views");
     }
     KL_TRY(kl_sql__take_dropped(p, KL_PLAN_DROP_VIEW, "DROP VIEW of several views", &name));
     struct kl_table *t = kl_cat_table(p->ctx->cat, name.ns, name.name);
@@ -104,7 +105,7 @@ enum kl_rc kl_sql__parse_drop_view(struct kl_parser *p) {
     }
     if (t->type != KL_TABLE_VIEW) {
         enum kl_rc rc =
-            kl_fail_at(p->err, KL_E_EXEC, name.position, "'%.*s' is a table, not a view", KL_FMT(t->qualified));
+            kl_fail_at(p->err, KL_E_EXEC, name.position, "\"%.*s\" is a table, not a view", KL_FMT(t->qualified));
         kl_err_hint(p->err, "Use DROP TABLE to remove a table.");
         return rc;
     }

@@ -44,8 +44,10 @@ enum kl_rc kl_sql__take_moment(struct kl_parser *p, int64_t *ret_us) {
     } else {
         KL_TRY(kl_sql__take_string(p, &text));
         if (!parse_moment(p, text, &us)) {
-            kl_fail_at(p->err, KL_E_INVALID_SQL, at, "'%.*s' is no moment", KL_FMT(kl_slice_head(text, 60)));
-            kl_err_hint(p->err, "Write '10 minutes ago', or '2026-03-01 14:30:00', which is in UTC without an offset.");
+            kl_fail_at(p->err, KL_E_INVALID_SQL, at, "invalid timestamp or interval: \"%.*s\"",
+                KL_FMT(kl_slice_head(text, 60)));
+            kl_err_hint(p->err, "Use a value such as '10 minutes ago' or '2026-03-01 14:30:00'. A timestamp without an "
+                                "offset is in UTC.");
             return KL_E_INVALID_SQL;
         }
     }
@@ -58,7 +60,7 @@ enum kl_rc kl_sql__take_history(struct kl_parser *p, uint32_t *ret_seconds) {
     struct kl_interval iv = {0};
     int at = kl_sql__here(p);
     if (!kl_sql__take(p, "null") && !kl_sql__take(p, "off") && kl_sql__take_string(p, &text) != KL_OK) {
-        kl_err_hint(p->err, "Write how long it is kept: HISTORY = '7 days', or 'off'.");
+        kl_err_hint(p->err, "Specify how long history is retained, such as HISTORY = '7 days', or 'off'.");
         return KL_E_INVALID_SQL;
     }
     if (kl_slice_ieq_str(text, "off")) {
@@ -70,7 +72,8 @@ enum kl_rc kl_sql__take_history(struct kl_parser *p, uint32_t *ret_seconds) {
     if (seconds < 1 || seconds > (int64_t)HISTORY_MAX_DAYS * 86400) {
         kl_fail_at(
             p->err, KL_E_INVALID_SQL, at, "HISTORY must be from '1 second' to '%d days', or 'off'", HISTORY_MAX_DAYS);
-        kl_err_hint(p->err, "Write HISTORY = '30 days': with a unit, but not months or years, which differ in length.");
+        kl_err_hint(p->err, "Specify a unit, as in HISTORY = '30 days'. Months and years are not allowed, because they "
+                            "vary in length.");
         return KL_E_INVALID_SQL;
     }
     *ret_seconds = (uint32_t)seconds;

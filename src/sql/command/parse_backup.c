@@ -12,8 +12,7 @@ enum kl_rc kl_sql__take_database(struct kl_parser *p, bool must_exist) {
     KL_TRY(kl_sql__take_namespace(p, &p->plan->name));
     struct kl_slice name = p->plan->name;
     if (kl_namespace_is_system(name)) {
-        return kl_fail_at(
-            p->err, KL_E_EXEC, at, "Namespace '%.*s' is the system's: it has nothing that could be lost", KL_FMT(name));
+        return kl_fail_at(p->err, KL_E_EXEC, at, "cannot back up or restore system namespace \"%.*s\"", KL_FMT(name));
     }
     if (must_exist && kl_cat_namespace(p->ctx->cat, name) == NULL) {
         return kl_fail_at(p->err, KL_E_NOT_FOUND, at, "Namespace '%.*s' does not exist", KL_FMT(name));
@@ -45,8 +44,8 @@ static enum kl_rc take_moment(struct kl_parser *p) {
     KL_TRY(kl_sql__take_string(p, &text));
     KL_TRY(kl_val_parse(KL_TYPE(TIMESTAMP), text, p->arena, &v, p->err));
     if (v.i <= 0 || v.i > kl_clock_wall_us()) {
-        kl_fail_at(p->err, KL_E_INVALID_SQL, at, "TO TIMESTAMP takes a moment of the past");
-        kl_err_hint(p->err, "Without an offset, such as +02:00, it is in UTC.");
+        kl_fail_at(p->err, KL_E_INVALID_SQL, at, "TO TIMESTAMP must be in the past");
+        kl_err_hint(p->err, "A timestamp without an offset, such as +02:00, is in UTC.");
         return KL_E_INVALID_SQL;
     }
     p->plan->moment_us = v.i;
@@ -131,14 +130,16 @@ static enum kl_rc check_old_table(struct kl_parser *p, const struct kl_table_nam
         return KL_OK;
     }
     if (t->type == KL_TABLE_USER) {
-        kl_fail_at(p->err, KL_E_EXEC, at, "%s is a USER table: say whose rows", t->qualified.ptr);
-        kl_err_hint(p->err, "FOR USER 'name' restores one user's; INTO another table those of everybody.");
+        kl_fail_at(p->err, KL_E_EXEC, at, "%s is a USER table: FOR USER or INTO is required", t->qualified.ptr);
+        kl_err_hint(p->err,
+            "Use FOR USER 'name' to restore one user's rows, or INTO to restore all users' rows into a new table.");
         return KL_E_EXEC;
     }
     if (t->type == KL_TABLE_SHARED) {
-        return kl_fail_at(p->err, KL_E_EXEC, at, "%s is a SHARED table: it has no rows of a user", t->qualified.ptr);
+        return kl_fail_at(p->err, KL_E_EXEC, at, "%s is a SHARED table: FOR USER is not allowed", t->qualified.ptr);
     }
-    return kl_fail_at(p->err, KL_E_EXEC, name->position, "%s has no rows that a backup could hold", t->qualified.ptr);
+    return kl_fail_at(p->err, KL_E_EXEC, name->position,
+        "cannot restore %s: backups contain only the rows of USER and SHARED tables", t->qualified.ptr);
 }
 
 /* The table does not have to exist, so a dropped table can be restored. */

@@ -30,7 +30,7 @@ static const struct {
 
 static enum kl_rc take_node(struct kl_parser *p, uint16_t *ret) {
     int64_t node;
-    KL_TRY(kl_sql__take_count(p, "The node id", 1, KL_SNOWFLAKE_MAX_NODE, &node));
+    KL_TRY(kl_sql__take_count(p, "the node ID", 1, KL_SNOWFLAKE_MAX_NODE, &node));
     *ret = (uint16_t)node;
     return KL_OK;
 }
@@ -63,7 +63,7 @@ static enum kl_rc take_address(struct kl_parser *p, const char *label, const cha
         text = take_unquoted(p);
     }
     if (text.len == 0 || text.len > ADDRESS_MAX) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "An address has 1 to %d bytes", ADDRESS_MAX);
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "an address must have 1 to %d bytes", ADDRESS_MAX);
     }
     *ret = kl_arena_printf(p->arena, "%.*s", KL_FMT(text));
     return *ret ? KL_OK : kl_sql__no_room(p->err);
@@ -82,7 +82,7 @@ static enum kl_rc take_operands(struct kl_parser *p, struct kl_plan_cluster *c) 
         return take_address(p, "api", &c->api_addr);
     case KL_CLUSTER_PURGE:
         kl_sql__take(p, "upto");
-        KL_TRY(kl_sql__take_count(p, "The index of the last entry to go", 0, INT64_MAX, &upto));
+        KL_TRY(kl_sql__take_count(p, "the index of the last log entry to purge", 0, INT64_MAX, &upto));
         c->upto = (uint64_t)upto;
         return KL_OK;
     default:
@@ -117,15 +117,15 @@ static enum kl_rc refuse_other(struct kl_parser *p) {
             "system.cluster_groups directly.");
     }
     if (kl_sql__at_word(p, "leave")) {
-        return kl_fail(p->err, KL_E_UNSUPPORTED,
-            "CLUSTER LEAVE is not supported yet. Name the server that is to leave: CLUSTER REMOVE 2");
+        return kl_fail(
+            p->err, KL_E_UNSUPPORTED, "CLUSTER LEAVE is not supported yet; use CLUSTER REMOVE with the ID of the node");
     }
     enum kl_rc rc = kl_sql__syntax_error(p);
     for (size_t i = 0; i < KL_LEN(actions); i++) {
         kl_buf_printf(&all, "%s%.*s", i > 0 ? ", " : "", (int)strcspn(actions[i].form, "0123456789"), actions[i].form);
         all.len -= all.len > 0 && all.data[all.len - 1] == ' ';
     }
-    kl_err_hint(p->err, "After CLUSTER comes one of %.*s.", KL_FMT(kl_buf_view(&all)));
+    kl_err_hint(p->err, "CLUSTER must be followed by one of %.*s.", KL_FMT(kl_buf_view(&all)));
     kl_buf_deinit(&all);
     return rc;
 }

@@ -103,24 +103,25 @@ static const struct {
 
 /* Fails with KL_E_UNSUPPORTED for the named statement, and adds a hint if there is an alternative. */
 static enum kl_rc refuse_statement(const char *name, struct kl_err *err) {
-    static const char rights[] = "Rights come from an account's role, and from CREATE POLICY: leave it out.",
-                      database[] = "A namespace takes its place: CREATE NAMESPACE. For `prisma migrate dev`, set "
-                                   "shadowDatabaseUrl to a second server.",
-                      feed[] = "Every table can be followed by a live query as it is: leave it out.",
-                      account[] = "Accounts are users: CREATE USER, ALTER USER, DROP USER.",
-                      none[] = "There are none here: leave it out.";
+    static const char
+        rights[] = "Privileges come from an account's role and from CREATE POLICY. Omit this statement.",
+        database[] =
+            "Use CREATE NAMESPACE instead. For `prisma migrate dev`, set shadowDatabaseUrl to a second server.",
+        feed[] = "Live queries work on every table without a publication. Omit this statement.",
+        account[] = "Manage accounts with CREATE USER, ALTER USER and DROP USER.",
+        none[] = "Objects of this kind do not exist in KalamDB. Omit this statement.";
     static const struct {
         const char *name, *hint;
     } instead[] = {{"CREATE DATABASE", database}, {"DROP DATABASE", database},
-        {"CREATE SEQUENCE", "A SERIAL or identity column has one of its own."},
-        {"CREATE FUNCTION", "In a policy, write the function's subquery in its place: it reads past the policies of "
-                            "its tables. Several statements go into a transaction."},
-        {"CREATE TRIGGER", "A topic hands each change to a worker of yours, after its commit: CREATE TOPIC."},
-        {"GRANT", rights}, {"REVOKE", rights}, {"CREATE PUBLICATION", feed}, {"ALTER PUBLICATION", feed},
-        {"CREATE ROLE", account}, {"ALTER ROLE", account}, {"DROP ROLE", account}, {"DROP FUNCTION", none},
-        {"DROP TRIGGER", none}, {"CREATE DOMAIN", "Give each column the type, and a CHECK."},
-        {"MERGE", "Write INSERT .. ON CONFLICT DO UPDATE, or UPDATE .. FROM."},
-        {"DO", "Send its statements one by one. Most definitions take IF NOT EXISTS or IF EXISTS."}};
+        {"CREATE SEQUENCE", "Use a SERIAL or identity column, which has its own sequence."},
+        {"CREATE FUNCTION", "In a policy, use the function's subquery directly; it bypasses the policies of the tables "
+                            "that it reads. To group several statements, use a transaction."},
+        {"CREATE TRIGGER", "Use CREATE TOPIC to deliver each committed change to your own worker."}, {"GRANT", rights},
+        {"REVOKE", rights}, {"CREATE PUBLICATION", feed}, {"ALTER PUBLICATION", feed}, {"CREATE ROLE", account},
+        {"ALTER ROLE", account}, {"DROP ROLE", account}, {"DROP FUNCTION", none}, {"DROP TRIGGER", none},
+        {"CREATE DOMAIN", "Declare the base type and a CHECK constraint on each column."},
+        {"MERGE", "Use INSERT .. ON CONFLICT DO UPDATE, or UPDATE .. FROM."},
+        {"DO", "Send the statements individually. Most DDL statements accept IF NOT EXISTS or IF EXISTS."}};
     enum kl_rc rc = kl_sql__unavailable(err, name);
     for (size_t i = 0; i < KL_LEN(instead); i++) {
         if (strcmp(name, instead[i].name) == 0) {

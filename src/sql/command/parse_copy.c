@@ -26,7 +26,7 @@ static enum kl_rc take_format(struct kl_parser *p, struct kl_plan_copy *c) {
         }
     }
     kl_fail_at(p->err, KL_E_INVALID_SQL, at, "COPY format \"%.*s\" not recognized", KL_FMT(name));
-    kl_err_hint(p->err, "FORMAT is csv, tsv, text, json or jsonl");
+    kl_err_hint(p->err, "FORMAT must be csv, tsv, text, json or jsonl.");
     return KL_E_INVALID_SQL;
 }
 
@@ -122,8 +122,8 @@ static enum kl_rc take_option(struct kl_parser *p, struct kl_plan_copy *c) {
         return kl_sql__syntax_error(p);
     }
     kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "option \"%.*s\" not recognized", KL_FMT(p->tok.text));
-    kl_err_hint(p->err, "COPY .. FROM STDIN has FORMAT, HEADER, DELIMITER, QUOTE, NULL, ENCODING, ON_ERROR, "
-                        "REJECT_LIMIT and ON_CONFLICT");
+    kl_err_hint(p->err, "The options of COPY .. FROM STDIN are FORMAT, HEADER, DELIMITER, QUOTE, NULL, ENCODING, "
+                        "ON_ERROR, REJECT_LIMIT and ON_CONFLICT.");
     return KL_E_INVALID_SQL;
 }
 
@@ -231,8 +231,9 @@ enum kl_rc kl_sql__parse_copy(struct kl_parser *p) {
     struct kl_slice target = kl_slice(start, (size_t)(p->tok.text.ptr - start));
     KL_TRY(kl_sql__need(p, "from"));
     if (!kl_sql__take(p, "stdin")) {
-        kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_sql__here(p), "COPY takes its rows FROM STDIN or a STORAGE");
-        kl_err_hint(p->err, "The server reads no files of its machine: `kalam import FILE TABLE` sends one");
+        kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_sql__here(p), "COPY can only read FROM STDIN or FROM STORAGE");
+        kl_err_hint(
+            p->err, "The server does not read its local files. Use `kalam import FILE TABLE` to upload a file.");
         return KL_E_UNSUPPORTED;
     }
     KL_TRY(kl_sql__known_table(p, &name, &t));

@@ -61,13 +61,13 @@ static enum kl_rc take_format(struct kl_parser *p, struct kl_plan_file *f) {
     } else if (kl_slice_ieq_str(text, "csv")) {
         named = KL_DATA_CSV;
     } else if (!kl_slice_ieq_str(text, "json")) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "FORMAT is parquet, csv or json, not \"%.*s\"", KL_FMT(text));
+        return kl_fail_at(
+            p->err, KL_E_INVALID_SQL, at, "FORMAT must be parquet, csv or json, not \"%.*s\"", KL_FMT(text));
     }
     if (named == f->format) {
         return KL_OK;
     }
-    return kl_fail_at(
-        p->err, KL_E_INVALID_SQL, at, "the name of the file ends in %s, which is another format", f->ending);
+    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "FORMAT does not match the file extension %s", f->ending);
 }
 
 /* Consumes the value of the COMPRESSION option, which is valid only for Parquet files. */
@@ -77,7 +77,7 @@ static enum kl_rc take_compression(struct kl_parser *p, struct kl_plan_file *f) 
     struct kl_slice text;
     if (f->format != KL_DATA_PARQUET) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at,
-            "COMPRESSION is for Parquet; other files are compressed when their name ends in .gz or .zst");
+            "COMPRESSION applies only to Parquet; other files are compressed if their name ends in .gz or .zst");
     }
     KL_TRY(kl_sql__take_text(p, &text));
     for (size_t i = 0; i < KL_LEN(known); i++) {
@@ -86,7 +86,7 @@ static enum kl_rc take_compression(struct kl_parser *p, struct kl_plan_file *f) 
             return KL_OK;
         }
     }
-    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "COMPRESSION is zstd, snappy, gzip, lz4 or uncompressed");
+    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "COMPRESSION must be zstd, snappy, gzip, lz4 or uncompressed");
 }
 
 /* Consumes the value of HEADER if `header` is true, or else of DELIMITER. Both are valid only for CSV files. */
@@ -94,14 +94,14 @@ static enum kl_rc take_csv_option(struct kl_parser *p, struct kl_plan_file *f, b
     int at = kl_sql__here(p);
     struct kl_slice text;
     if (f->format != KL_DATA_CSV) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "%s is for CSV", header ? "HEADER" : "DELIMITER");
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "%s applies only to CSV", header ? "HEADER" : "DELIMITER");
     }
     if (header) {
         f->header = kl_sql__take_header(p);
         if (f->header != KL_HEADER_MATCH) {
             return KL_OK;
         }
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "HEADER MATCH is for COPY .. FROM STDIN");
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "HEADER MATCH applies only to COPY .. FROM STDIN");
     }
     KL_TRY(kl_sql__take_string(p, &text));
     f->delimiter = kl_data_delimiter(text);
@@ -130,7 +130,7 @@ static enum kl_rc take_option(struct kl_parser *p, struct kl_plan_file *f) {
         return kl_sql__syntax_error(p);
     }
     return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p),
-        "COPY .. TO STORAGE has FORMAT, HEADER, DELIMITER, COMPRESSION and OVERWRITE, not \"%.*s\"",
+        "the options of COPY .. TO STORAGE are FORMAT, HEADER, DELIMITER, COMPRESSION and OVERWRITE, not \"%.*s\"",
         KL_FMT(kl_slice_head(p->tok.text, 60)));
 }
 
@@ -138,15 +138,15 @@ static enum kl_rc take_option(struct kl_parser *p, struct kl_plan_file *f) {
 static enum kl_rc take_file(struct kl_parser *p, struct kl_plan_file *f) {
     int at = kl_sql__here(p);
     if (!kl_sql__take(p, "storage")) {
-        kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "COPY writes into storages: TO STORAGE 'id' 'path'");
-        kl_err_hint(p->err, "`kalam export` writes a table or a query into a file of your own");
+        kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "COPY can only write to a storage, with TO STORAGE 'id' 'path'");
+        kl_err_hint(p->err, "Use `kalam export` to write a table or a query result to a local file.");
         return KL_E_UNSUPPORTED;
     }
     KL_TRY(kl_sql__take_storage_id(p, &f->storage));
     at = kl_sql__here(p);
     KL_TRY(kl_sql__take_string(p, &f->path));
     if (!kl_data_file_name(f->path, f)) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "the name of the file has to end in " KL_DATA_ENDINGS);
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "the file name must end in " KL_DATA_ENDINGS);
     }
     kl_sql__take(p, "with");
     if (kl_sql__take_punct(p, '(')) {
@@ -224,7 +224,8 @@ static enum kl_rc copy_from(struct kl_parser *p, struct kl_plan_file *f) {
     KL_TRY(kl_sql__need(p, "from"));
     KL_TRY(take_file(p, f));
     if (f->overwrite || f->compression) {
-        return kl_fail(p->err, KL_E_INVALID_SQL, "%s is for COPY .. TO", f->overwrite ? "OVERWRITE" : "COMPRESSION");
+        return kl_fail(
+            p->err, KL_E_INVALID_SQL, "%s applies only to COPY .. TO", f->overwrite ? "OVERWRITE" : "COMPRESSION");
     }
     kl_buf_printf(&text, "INSERT INTO %s OVERRIDING SYSTEM VALUE SELECT ", target);
     enum kl_rc rc = put_source(p, t, kl_slice_str(columns), f, &text);

@@ -33,7 +33,7 @@ static enum kl_rc one_table(struct kl_parser *p, const char *statement) {
     }
     if (t->type == KL_TABLE_SYSTEM) {
         return kl_fail_at(
-            p->err, KL_E_EXEC, at, "'%.*s' is a system relation: it has no rows in a storage", KL_FMT(t->qualified));
+            p->err, KL_E_EXEC, at, "\"%.*s\" is a system relation and has no rows in a storage", KL_FMT(t->qualified));
     }
     kl_sql__plan_set_table(p->plan, t);
     return KL_OK;

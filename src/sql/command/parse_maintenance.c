@@ -36,18 +36,19 @@ static enum kl_rc take_tables(struct kl_parser *p) {
 
 enum kl_rc kl_sql__parse_vacuum(struct kl_parser *p) {
     KL_TRY(take_tables(p));
-    return do_nothing(p, "VACUUM", "there is no need, the server removes old versions of rows by itself");
+    return do_nothing(p, "VACUUM", "the server removes old row versions automatically");
 }
 
 enum kl_rc kl_sql__parse_analyze(struct kl_parser *p) {
     KL_TRY(take_tables(p));
-    return do_nothing(p, "ANALYZE", "there is no need, plans rest on no statistics");
+    return do_nothing(p, "ANALYZE", "the planner does not use statistics");
 }
 
 enum kl_rc kl_sql__parse_create_extension(struct kl_parser *p) {
-    static const char *const known[][2] = {{"uuid-ossp", "uuid_generate_v4() is built in, the other versions are not"},
-        {"pgcrypto", "gen_random_uuid() is built in, the functions that encrypt are not"},
-        {"vector", "vectors, their distances and hnsw indexes are built in"}};
+    static const char *const known[][2] = {
+        {"uuid-ossp", "uuid_generate_v4() is built in; the other UUID versions are not available"},
+        {"pgcrypto", "gen_random_uuid() is built in; the encryption functions are not available"},
+        {"vector", "vectors, distance operators and hnsw indexes are built in"}};
     struct kl_slice name, ignored;
     kl_sql__take(p, "if not exists");
     int at = kl_sql__here(p);
@@ -63,7 +64,7 @@ enum kl_rc kl_sql__parse_create_extension(struct kl_parser *p) {
         }
     }
     kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "extension \"%.*s\" is not available", KL_FMT(kl_slice_head(name, 64)));
-    kl_err_hint(p->err, "UUIDs, vectors and text search are built in: leave it out.");
+    kl_err_hint(p->err, "UUIDs, vectors and text search are built in. Omit this statement.");
     return KL_E_UNSUPPORTED;
 }
 
@@ -88,10 +89,10 @@ enum kl_rc kl_sql__parse_lock(struct kl_parser *p) {
     KL_TRY(kl_sql__known_table(p, &name, &t));
     KL_TRY(kl_auth_may_write(kl_auth_role_at(p->ctx->session, t), t, p->err));
     if (!kl_table_is_stored(t)) {
-        return kl_fail_at(p->err, KL_E_EXEC, name.position, "LOCK is for USER and SHARED tables");
+        return kl_fail_at(p->err, KL_E_EXEC, name.position, "LOCK is only supported for USER and SHARED tables");
     }
     if (mode < first_that_stops_writers) {
-        return do_nothing(p, "LOCK TABLE", "this mode holds up no statement");
+        return do_nothing(p, "LOCK TABLE", "this lock mode does not block any statement");
     }
     kl_sql__start_plan(p, KL_PLAN_LOCK);
     kl_sql__plan_set_table(p->plan, t);
@@ -110,6 +111,6 @@ enum kl_rc kl_sql__take_storage_parameter(struct kl_parser *p) {
         return kl_sql__syntax_error(p);
     }
     kl_sql__advance(p);
-    p->plan->notice = "fillfactor and autovacuum have no effect, rows are not kept in pages";
+    p->plan->notice = "fillfactor and autovacuum have no effect, because rows are not stored in pages";
     return KL_OK;
 }

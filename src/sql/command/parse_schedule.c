@@ -14,8 +14,8 @@ static enum kl_rc take_every(struct kl_parser *p, struct kl_backup_schedule *s) 
     KL_TRY(kl_sql__take_string(p, &text));
     KL_TRY(kl_interval_parse(text, &iv, p->err));
     if (iv.months != 0) {
-        kl_fail_at(p->err, KL_E_INVALID_SQL, at, "Months and years differ in length: EVERY takes weeks, days or less");
-        kl_err_hint(p->err, "EVERY '30 days'");
+        kl_fail_at(p->err, KL_E_INVALID_SQL, at, "EVERY does not accept months or years, because they vary in length");
+        kl_err_hint(p->err, "Use weeks, days or smaller units, as in EVERY '30 days'.");
         return KL_E_INVALID_SQL;
     }
     bool fits =
@@ -38,11 +38,12 @@ static enum kl_rc take_when(struct kl_parser *p, struct kl_backup_schedule *s) {
         int at = kl_sql__here(p);
         KL_TRY(kl_sql__take_string(p, &text));
         if (kl_val_parse(KL_TYPE(TIME), text, p->arena, &time, NULL) != KL_OK) {
-            return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "AT takes a time of the day in UTC, such as '03:00'");
+            return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "AT must be a time of day in UTC, such as '03:00'");
         }
         s->at_us = time.i % KL_US_PER_DAY;
         if (s->every_us % KL_US_PER_DAY != 0) {
-            return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "AT needs EVERY to be whole days, such as '1 day'");
+            return kl_fail_at(
+                p->err, KL_E_INVALID_SQL, at, "AT requires EVERY to be a whole number of days, such as '1 day'");
         }
     }
     if (kl_sql__take(p, "keep")) {

@@ -179,13 +179,13 @@ static enum kl_rc show_create(struct kl_parser *p) {
     }
     if (p->ctx->session->role < KL_ROLE_SERVICE) {
         /* restricted because conditions and view queries reveal the names of other objects */
-        return kl_fail(p->err, KL_E_PERMISSION_DENIED, "Insufficient privileges for SHOW CREATE TABLE");
+        return kl_fail(p->err, KL_E_PERMISSION_DENIED, "insufficient privileges for SHOW CREATE TABLE");
     }
     KL_TRY(kl_auth_reject_bound(p->ctx->session, "SHOW CREATE TABLE", p->err));
     KL_TRY(kl_sql__take_table(p, &name));
     KL_TRY(find_visible(p, &name, &t));
     if (t->type == KL_TABLE_SYSTEM) {
-        return kl_fail_at(p->err, KL_E_EXEC, name.position, "'%.*s' is a system relation: no statement makes it",
+        return kl_fail_at(p->err, KL_E_EXEC, name.position, "\"%.*s\" is a system relation and has no CREATE statement",
             KL_FMT(t->qualified));
     }
     if (kl_sql__take(p, "for postgresql")) {
@@ -268,7 +268,7 @@ enum kl_rc kl_sql__parse_show(struct kl_parser *p) {
         "TABLE, CHANGE and ALL");
     const struct kl_table *relation = kl_cat_table(p->ctx->cat, KL_S("system"), p->tok.text);
     if (relation != NULL) {
-        kl_err_hint(p->err, "SELECT * FROM %s lists them.", relation->qualified.ptr);
+        kl_err_hint(p->err, "Use SELECT * FROM %s instead.", relation->qualified.ptr);
     }
     return rc;
 }

@@ -92,7 +92,8 @@ enum kl_rc kl_sql__refuse_keyword(struct kl_parser *p) {
     }
     kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "Name '%.*s' is a reserved SQL keyword and cannot be used",
         KL_FMT(word));
-    kl_err_hint(p->err, "In double quotes it can, here and wherever it is used: \"%.*s\".", KL_FMT(word));
+    kl_err_hint(
+        p->err, "To use it as a name, enclose it in double quotes wherever it appears: \"%.*s\".", KL_FMT(word));
     return KL_E_INVALID_SQL;
 }
 
@@ -153,7 +154,7 @@ static enum kl_rc find_param(struct kl_parser *p, const struct kl_val **ret) {
     struct kl_slice name = p->tok.text;
     int64_t n;
     if (!kl_parse_i64(kl_slice_from(name, 1), &n) || n < 1 || (uint64_t)n > p->params.n) {
-        return kl_fail_at(p->err, KL_E_INVALID_PARAMETER, kl_sql__here(p), "Parameter %.*s has no value (%zu given)",
+        return kl_fail_at(p->err, KL_E_INVALID_PARAMETER, kl_sql__here(p), "parameter %.*s has no value (%zu given)",
             KL_FMT(name), p->params.n);
     }
     *ret = &p->params.vals[n - 1];
@@ -242,7 +243,7 @@ enum kl_rc kl_sql__take_param(struct kl_parser *p, struct kl_slice *ret) {
     KL_TRY(find_param(p, &v));
     if (v->null || !kl_type_is_text(v->type)) {
         return kl_fail_at(
-            p->err, KL_E_INVALID_PARAMETER, kl_sql__here(p), "Parameter %.*s must be a text here", KL_FMT(name));
+            p->err, KL_E_INVALID_PARAMETER, kl_sql__here(p), "parameter %.*s must be a string here", KL_FMT(name));
     }
     *ret = kl_arena_dup(p->arena, kl_val_slice(v));
     kl_sql__advance(p);
@@ -253,7 +254,7 @@ enum kl_rc kl_sql__need_table(struct kl_parser *p, const struct kl_table *t, int
     if (t->type != KL_TABLE_VIEW) {
         return KL_OK;
     }
-    enum kl_rc rc = kl_fail_at(p->err, KL_E_EXEC, position, "'%.*s' is a view, not a table", KL_FMT(t->qualified));
-    kl_err_hint(p->err, "DROP VIEW removes it, CREATE OR REPLACE VIEW changes it, COMMENT ON VIEW comments it.");
+    enum kl_rc rc = kl_fail_at(p->err, KL_E_EXEC, position, "\"%.*s\" is a view, not a table", KL_FMT(t->qualified));
+    kl_err_hint(p->err, "For a view, use DROP VIEW, CREATE OR REPLACE VIEW or COMMENT ON VIEW.");
     return rc;
 }

@@ -110,8 +110,8 @@ static enum kl_rc take_option(struct kl_parser *p, struct kl_topic_options *o) {
         return take_dead_letter(p, &o->dead_letter);
     } else {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at,
-            "A topic has no option '%.*s'; there are retention_seconds, retention_bytes, visibility_timeout_seconds, "
-            "max_deliveries, dead_letter and user_queries",
+            "unknown topic option \"%.*s\"; expected retention_seconds, retention_bytes, visibility_timeout_seconds, "
+            "max_deliveries, dead_letter or user_queries",
             KL_FMT(name));
     }
     return KL_OK;
@@ -164,7 +164,7 @@ static enum kl_rc take_operation(struct kl_parser *p, enum kl_change_op *ret) {
             return KL_OK;
         }
     }
-    return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "ON is followed by INSERT, UPDATE or DELETE");
+    return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "ON must be followed by INSERT, UPDATE or DELETE");
 }
 
 /* Consumes the condition after WHERE, up to a top-level WITH or the end of the statement, and validates it against the
@@ -202,7 +202,7 @@ static enum kl_rc take_payload(struct kl_parser *p, enum kl_payload *ret) {
             return kl_sql__need_punct(p, ')');
         }
     }
-    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "payload is 'key', 'full' or 'diff', not '%.*s'",
+    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "payload must be 'key', 'full' or 'diff', not \"%.*s\"",
         KL_FMT(kl_slice_head(mode, 40)));
 }
 
@@ -211,8 +211,8 @@ static enum kl_rc take_source_table(struct kl_parser *p, struct kl_table **ret) 
     KL_TRY(kl_sql__take_table(p, &name));
     KL_TRY(kl_sql__known_table(p, &name, ret));
     if ((*ret)->type == KL_TABLE_SYSTEM || (*ret)->type == KL_TABLE_VIEW) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, name.position, "'%.*s' cannot be a source: nobody writes to it",
-            KL_FMT((*ret)->qualified));
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, name.position,
+            "\"%.*s\" cannot be a topic source: it is a view or a system table", KL_FMT((*ret)->qualified));
     }
     kl_sql__plan_set_table(p->plan, *ret);
     p->plan->topic->source.table_id = (*ret)->id;
@@ -275,7 +275,7 @@ static enum kl_rc take_group(struct kl_parser *p) {
     if (p->plan->topic->group.len > 0) {
         return KL_OK;
     }
-    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "the name of a group has at least one character");
+    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "a group name cannot be empty");
 }
 
 /* Parses ALTER TOPIC .. SET GROUP, which moves a consumer group to a position or makes it skip one message. */
@@ -287,7 +287,8 @@ static enum kl_rc set_group(struct kl_parser *p) {
     bool skip = kl_sql__take(p, "skip");
     KL_TRY(take_place(p, t));
     if (skip && t->from != KL_FROM_OFFSET) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "SKIP takes one message: SKIP OFFSET n");
+        return kl_fail_at(
+            p->err, KL_E_INVALID_SQL, kl_sql__here(p), "SKIP requires the offset of a single message: SKIP OFFSET n");
     }
     t->from = skip ? KL_FROM_SKIP : t->from;
     t->partition = skip ? 0 : t->partition;
@@ -337,7 +338,7 @@ static enum kl_rc alter_queries(struct kl_parser *p) {
         KL_TRY(kl_sql__take_text(p, &s->name));
     }
     if (s->name.len == 0 || s->name.len > KL_STANDING_NAME_MAX) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "the name of a query has 1 to %d bytes", KL_STANDING_NAME_MAX);
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "a query name must have 1 to %d bytes", KL_STANDING_NAME_MAX);
     }
     if (adds) {
         KL_TRY(take_standing_query(p, &s->query));
@@ -433,7 +434,7 @@ enum kl_rc kl_sql__parse_consume(struct kl_parser *p) {
     }
     if (p->plan->topic->group.len > 0 && p->plan->topic->from == KL_FROM_TIME) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p),
-            "FROM TIMESTAMP is for looking without a GROUP; ALTER TOPIC .. SET GROUP moves one");
+            "FROM TIMESTAMP cannot be combined with GROUP; use ALTER TOPIC .. SET GROUP to move a group");
     }
     p->plan->topic->limit = (uint32_t)limit;
     return kl_sql__need_end(p);
@@ -449,7 +450,7 @@ static enum kl_rc take_offset_of_group(struct kl_parser *p) {
         KL_TRY(take_who(p, &any));
     }
     if (t->group.len == 0) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "whose? GROUP 'name' is missing");
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "ACK and NACK require GROUP 'name'");
     }
     t->upto = kl_sql__take(p, "upto");
     KL_TRY(kl_sql__need(p, "offset"));

@@ -130,15 +130,16 @@ static enum kl_rc set_fixed(struct kl_parser *p, struct kl_slice name, struct kl
     }
     if (kl_slice_eq_str(name, "search_path")) {
         enum kl_rc rc = kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "SET search_path is not available in this version");
-        kl_err_hint(p->err, "USE namespace sets where unqualified names are found.");
+        kl_err_hint(p->err, "Run USE namespace to choose where unqualified names are resolved.");
         return rc;
     }
     if (known == KL_LEN(fixed)) {
         enum kl_rc rc = kl_fail_at(
             p->err, KL_E_UNSUPPORTED, at, "SET %.*s is not available in this version", KL_FMT(kl_slice_head(name, 60)));
         bool is_caller = kl_slice_eq_str(name, "role") || kl_slice_eq(kl_slice_head(name, 11), KL_S("request.jwt"));
-        kl_err_hint(p->err, is_caller ? "EXECUTE AS USER 'alice' (SELECT ..) runs a statement with that user's rights."
-                                      : "What can be set is statement_timeout.");
+        kl_err_hint(p->err,
+            is_caller ? "Use EXECUTE AS USER 'alice' (SELECT ..) to run a statement with that user's privileges."
+                      : "Only statement_timeout can be set.");
         return rc;
     }
     for (size_t v = 0; v < KL_LEN(fixed[known].values) && fixed[known].values[v]; v++) {
@@ -146,7 +147,7 @@ static enum kl_rc set_fixed(struct kl_parser *p, struct kl_slice name, struct kl
             return KL_OK;
         }
     }
-    return kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "%.*s is always %s, not '%.*s'", KL_FMT(name),
+    return kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "%.*s is always %s, not \"%.*s\"", KL_FMT(name),
         fixed[known].values[0], KL_FMT(kl_slice_head(value, 60)));
 }
 
@@ -184,8 +185,8 @@ static enum kl_rc set_timeout(struct kl_parser *p, struct kl_slice value, int at
     int64_t ms;
     if (!timeout_ms(value, &ms)) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at,
-            "statement_timeout must be milliseconds or a text like '5s', '2min', at most %d ms; 0 "
-            "is no limit; got '%.*s'",
+            "statement_timeout must be a number of milliseconds or a string such as '5s' or '2min', at most %d ms (0 "
+            "disables it); got \"%.*s\"",
             MAX_TIMEOUT_MS, KL_FMT(kl_slice_head(value, 60)));
     }
     char *text = kl_arena_printf(p->arena, "%lld", (long long)ms);
@@ -223,7 +224,7 @@ static enum kl_rc set_value(struct kl_parser *p, struct kl_slice *ret) {
 static enum kl_rc set_transaction(struct kl_parser *p) {
     while (p->tok.kind != KL_TOK_END && p->tok.punct != ';') {
         if (kl_sql__at_word(p, "read")) {
-            return kl_sql__unavailable(p->err, "SET TRANSACTION READ ONLY or READ WRITE (say it in BEGIN)");
+            return kl_sql__unavailable(p->err, "SET TRANSACTION READ ONLY or READ WRITE (specify it in BEGIN)");
         }
         kl_sql__take_punct(p, ',');
         if (kl_sql__take(p, "isolation level")) {

@@ -32,7 +32,7 @@ enum kl_rc kl_sql__parse_undo(struct kl_parser *p) {
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_string(p, &u->token));
     if (u->token.len == 0) { /* an empty name would match the changes that the user made without a token */
-        return kl_fail_at(p->err, KL_E_INVALID_INPUT, at, "The name of a token cannot be empty");
+        return kl_fail_at(p->err, KL_E_INVALID_INPUT, at, "a token name cannot be empty");
     }
     if (kl_sql__take(p, "since")) {
         KL_TRY(kl_sql__take_moment(p, &u->since_us));

@@ -146,17 +146,19 @@ static void put_default(struct kl_buf *out, const struct kl_column *c) {
 
 static void put_remarks(struct kl_buf *out, const struct kl_table *t) {
     if (t->type == KL_TABLE_STREAM) {
-        kl_buf_printf(out, "-- A STREAM table, without its rows. They expired after %u seconds; here they stay.\n",
+        kl_buf_printf(out,
+            "-- This was a STREAM table, and its rows are omitted. Rows expired after %u seconds; here they do not "
+            "expire.\n",
             t->options.ttl_seconds);
     }
     if (has_owners(t)) {
-        kl_buf_puts(out, "-- Each user had rows of their own: " OWNER " says whose a row is.\n");
+        kl_buf_puts(out, "-- Each user had private rows: " OWNER " holds the owner of each row.\n");
     }
     if (t->type == KL_TABLE_SHARED && t->options.access != KL_ACCESS_PRIVATE) {
         kl_buf_printf(out, "-- Its access level was %s: see GRANT.\n", kl_access_name(t->options.access));
     }
     if (t->options.owner_column != 0) {
-        kl_buf_puts(out, "-- It had an OWNER_COLUMN: nothing here erases a user's rows.\n");
+        kl_buf_puts(out, "-- It had an OWNER_COLUMN: PostgreSQL does not erase a user's rows automatically.\n");
     }
 }
 
@@ -367,8 +369,8 @@ static void put_expressions(struct kl_buf *out, const struct kl_table *t) {
         }
     }
     if (t->n_policies > 0 && !kl_table_has_row_security(t)) {
-        kl_buf_printf(
-            out, "-- Table %s was closed to users: its %zu policies are left out.\n", t->qualified.ptr, t->n_policies);
+        kl_buf_printf(out, "-- Table %s was not accessible to users, so its %zu policies are omitted.\n",
+            t->qualified.ptr, t->n_policies);
         return;
     }
     for (size_t i = 0; i < t->n_policies; i++) {

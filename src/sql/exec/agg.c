@@ -138,8 +138,8 @@ enum kl_rc kl_agg__full(struct kl_aggregator *a, struct kl_err *err) {
     if (budget != NULL && budget->most != UINT64_MAX) {
         return kl_eval_spend(a->ev, budget->most + 1);
     }
-    kl_fail(err, KL_E_TOO_LARGE, "the groups, aggregates or windows of this query do not fit in its memory");
-    kl_err_hint(err, "Add a WHERE clause, or ask for fewer columns.");
+    kl_fail(err, KL_E_TOO_LARGE, "the groups, aggregates or windows of this query exceed its memory limit");
+    kl_err_hint(err, "Add a WHERE clause, or select fewer columns.");
     return KL_E_TOO_LARGE;
 }
 

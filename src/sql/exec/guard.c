@@ -7,7 +7,7 @@ enum kl_rc kl_guard_hide_cause(enum kl_rc rc, const struct kl_table *t, struct k
     rc = rc == KL_E_NOT_FOUND || rc == KL_E_UNSUPPORTED ? KL_E_EXEC : rc;
     if (rc == KL_E_TYPE || rc == KL_E_INVALID_INPUT || rc == KL_E_EXEC || rc == KL_E_INVALID_SQL) {
         kl_err_clear(err);
-        kl_fail(err, rc, "a policy cannot be evaluated for some row of table %s", t->qualified.ptr);
+        kl_fail(err, rc, "could not evaluate a policy for a row of table \"%s\"", t->qualified.ptr);
         kl_err_hint(err,
             "If the policy calls current_setting(), a service account or a dba must set that setting first. "
             "To see any other cause, run a SELECT as a dba with the policy's condition as its WHERE.");
@@ -58,9 +58,8 @@ enum kl_rc kl_guard_check(const struct kl_guard *g, bool is_old, struct kl_eval 
         kl_fail(err, KL_E_PERMISSION_DENIED, "new row violates row-level security policy%s for table \"%s\"", which,
             g->table->name);
         if (g->command == KL_POLICY_SELECT) {
-            kl_err_hint(err,
-                "The statement also reads the row, by RETURNING, WHERE or ON CONFLICT: a policy FOR SELECT "
-                "has to let it through as well.");
+            kl_err_hint(err, "The statement also reads the row through RETURNING, WHERE or ON CONFLICT, so a policy "
+                             "FOR SELECT must allow it as well.");
         } else if (g->n_parts == 0) {
             kl_err_hint(err, "The table has no policy FOR %s.", kl_policy_command_name(g->command));
         } else {

@@ -95,7 +95,7 @@ static struct kl_sort_row *copy_row(
         row = s->bound == UINT64_MAX ? kl_arena_alloc(&s->arena, size) : new_bounded_row(s, size, charge);
     }
     if (!row) {
-        kl_fail(err, KL_E_TOO_LARGE, "the rows to sort do not fit in %zu bytes of memory", s->max_bytes);
+        kl_fail(err, KL_E_TOO_LARGE, "rows to sort exceed the memory limit of %zu bytes", s->max_bytes);
         kl_err_hint(err, "Add a LIMIT or a WHERE clause.");
         return NULL;
     }

@@ -56,9 +56,10 @@ enum kl_rc kl_subquery_set(struct kl_eval *ev, unsigned index, const struct kl_s
     enum kl_rc rc = known_set(ev->subqueries, index) == NULL ? read_set(ev, index, UINT64_MAX, err) : KL_OK;
     *ret = known_set(ev->subqueries, index);
     if (rc == KL_E_TOO_LARGE) {
-        kl_fail(err, rc, "a subquery of a policy finds too many rows of table %s to keep them in memory (at most %d)",
+        kl_fail(err, rc, "policy subquery on table \"%s\" matches too many rows to hold in memory (at most %d)",
             t->qualified.ptr, KL_SET_ROWS_MAX);
-        kl_err_hint(err, "Give it a condition that narrows them to the caller's, as user_id = CURRENT_USER() does.");
+        kl_err_hint(err,
+            "Add a condition that limits the subquery to the current user's rows, such as user_id = CURRENT_USER().");
     }
     return kl_guard_hide_cause(rc, t, err);
 }

@@ -9,7 +9,7 @@ enum kl_rc kl_sql_query_values(const struct kl_bound *outer, struct kl_plan *que
         return kl_sql__no_room(err);
     }
     if (n > outer->n_vals) {
-        return kl_fail(err, KL_E_INTERNAL, "a query inside a statement wants values it has not");
+        return kl_fail(err, KL_E_INTERNAL, "nested query needs more values than its statement has");
     }
     if (n > 0) {
         memcpy(vals, outer->vals, n * sizeof(*vals));

@@ -42,7 +42,7 @@ static enum kl_rc not_null(const struct kl_column *c, const struct kl_val *v, si
 static enum kl_rc fit_declared(const struct kl_column *c, struct kl_val *v, struct kl_err *err) {
     enum kl_rc rc = c->declared.has_modifier || c->declared.enum_type ? kl_declared_fit(&c->declared, v, err) : KL_OK;
     if (rc != KL_OK) {
-        kl_err_hint(err, "It is for column %s.", c->name);
+        kl_err_hint(err, "The value was assigned to column \"%s\".", c->name);
     }
     return rc;
 }
@@ -92,7 +92,7 @@ enum kl_rc kl_sql_eval_default(
         *ret = kl_val_text(ev->session->user);
         break;
     default:
-        return kl_fail(err, KL_E_CORRUPT, "column '%s' has an unknown default", c->name);
+        return kl_fail(err, KL_E_CORRUPT, "column \"%s\" has an unknown kind of default", c->name);
     }
     struct kl_val made = *ret;
     return kl_val_cast(&made, c->type, KL_CAST_EXPLICIT, ev->arena, ret, err);
@@ -131,8 +131,8 @@ static enum kl_rc missing_columns(const struct kl_plan *plan, const bool *given,
             given[col] ? KL_OK : kl_sql_eval_default(&t->cols[col], default_of(plan, col), ev, &vals[col], err);
         if (rc == KL_E_TYPE && t->cols[col].type.id == KL_T_UUID) {
             kl_err_hint(err,
-                "It is the default of column %s. The id of an account that CREATE USER has made is its "
-                "name: give the column a value, or make it TEXT.",
+                "The value is the default of column \"%s\". The ID of an account created with CREATE USER is its name, "
+                "so specify a value for the column or change its type to TEXT.",
                 t->cols[col].name);
         }
         KL_TRY(rc);

@@ -142,7 +142,7 @@ static void print(const struct kl_expr *e, const struct kl_expr_names *s, struct
         if (s->print != NULL) {
             s->print(s->ctx, e, out);
         } else {
-            kl_buf_puts(out, "(of another query)");
+            kl_buf_puts(out, "(value from another query)");
         }
         return;
     case KL_EXPR_KIND_SUBQUERY:

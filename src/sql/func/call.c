@@ -247,8 +247,8 @@ static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, 
         int64_t ignored;
         if (!kl_expr__is_const(args[0]) || args[0]->value.null ||
             !kl_func__fixed_zone(kl_val_slice(&args[0]->value), &ignored)) {
-            return kl_fail_at(
-                err, KL_E_UNSUPPORTED, position, "this time zone is not supported here: only UTC and offsets are");
+            return kl_fail_at(err, KL_E_UNSUPPORTED, position,
+                "time zone is not supported here: it must be a constant that is UTC or a fixed offset");
         }
     }
     if (f->flags & KL_FUNC_REGEX) {
@@ -439,7 +439,7 @@ static void hint_forms(struct kl_slice name, struct kl_err *err) {
         }
     }
     if (!all.failed && all.len > 0) {
-        kl_err_hint(err, "It is called as %.*s.", KL_FMT(kl_buf_view(&all)));
+        kl_err_hint(err, "The function is called as %.*s.", KL_FMT(kl_buf_view(&all)));
     }
 }
 
@@ -459,7 +459,7 @@ static enum kl_rc no_function(
         }
         kl_fail_at(err, KL_E_TYPE, position, "operator does not exist: %s %.*s %s", kl_type_ops(args[0]->type.id)->name,
             KL_FMT(name), kl_type_ops(args[1]->type.id)->name);
-        kl_err_hint(err, kl_slice_eq_str(name, "@@") ? "It searches a text: body @@ 'words'."
+        kl_err_hint(err, kl_slice_eq_str(name, "@@") ? "The @@ operator searches a string, as in body @@ 'words'."
                                                      : "You might need to add explicit type casts.");
         return KL_E_TYPE;
     }
@@ -512,7 +512,8 @@ enum kl_rc kl_expr_call(struct kl_expr_builder *b, struct kl_slice name, struct 
             continue;
         }
         if (!f->fn) {
-            return kl_fail_at(err, KL_E_UNSUPPORTED, position, "this form of %s() has no native form", f->name);
+            return kl_fail_at(
+                err, KL_E_UNSUPPORTED, position, "this form of %s() is not supported by the native executor", f->name);
         }
         if (f->args[0] == 'v') {
             struct kl_expr *pair[2] = {args[0], args[1]};
@@ -524,5 +525,6 @@ enum kl_rc kl_expr_call(struct kl_expr_builder *b, struct kl_slice name, struct 
     if (known) {
         return no_function(name, args, n, position, err);
     }
-    return kl_fail_at(err, KL_E_UNSUPPORTED, position, "the function %.*s() has no native form", KL_FMT(name));
+    return kl_fail_at(
+        err, KL_E_UNSUPPORTED, position, "function %.*s() is not supported by the native executor", KL_FMT(name));
 }

@@ -82,7 +82,7 @@ enum kl_rc kl_func__current_setting(KL_FUNC_ARGS) {
 enum kl_rc kl_func__set_config(KL_FUNC_ARGS) {
     struct kl_settings *settings = settings_of(ev);
     if (settings == NULL) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "set_config needs a connection of PostgreSQL's protocol");
+        return kl_fail(err, KL_E_UNSUPPORTED, "set_config() requires a PostgreSQL protocol connection");
     }
     if (args[0].null) {
         return kl_fail(err, KL_E_INVALID_INPUT, "SET requires parameter name");

@@ -11,9 +11,9 @@ enum kl_rc kl_func__file_url(KL_FUNC_ARGS) {
     struct kl_buf out = {0};
     struct kl_file f = {0};
     KL_ASSERT(ev->session != NULL);
-    KL_TRY(kl_agent_refuse(ev->session, "FILE_URL, whose link opens the file to anybody,", err));
+    KL_TRY(kl_agent_refuse(ev->session, "FILE_URL, which creates a public link to the file,", err));
     if (args[1].i < 1 || args[1].i > MAX_SECONDS) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "FILE_URL: a link works for 1 to %d seconds", MAX_SECONDS);
+        return kl_fail(err, KL_E_INVALID_INPUT, "FILE_URL lifetime must be between 1 and %d seconds", MAX_SECONDS);
     }
     if (!kl_file_reference_id(json, &f.id)) {
         *ret = kl_val_null(KL_T_TEXT);

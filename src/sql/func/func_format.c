@@ -564,7 +564,7 @@ static enum kl_rc store_number(
     case P_Q:
         return KL_OK; /* ignored, because the date determines these fields */
     default:
-        return kl_fail(err, KL_E_UNSUPPORTED, "the pattern \"%s\" is not supported for reading", t->word->text);
+        return kl_fail(err, KL_E_UNSUPPORTED, "format pattern \"%s\" is not supported for parsing", t->word->text);
     }
 }
 

@@ -4,7 +4,7 @@
 #include "store/store.h"
 
 static enum kl_rc need(const void *p, const char *what, struct kl_err *err) {
-    return p ? KL_OK : kl_fail(err, KL_E_EXEC, "there is no %s to evaluate this expression with", what);
+    return p ? KL_OK : kl_fail(err, KL_E_EXEC, "no %s is available to evaluate this expression", what);
 }
 
 enum kl_rc kl_func__current_user(KL_FUNC_ARGS) {

@@ -238,7 +238,8 @@ static enum kl_rc shift(const struct kl_val *v, int64_t east, struct kl_val *ret
 enum kl_rc kl_func__timezone(KL_FUNC_ARGS) {
     int64_t east;
     if (!kl_func__fixed_zone(kl_val_slice(&args[0]), &east)) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "time zone \"%.*s\" not recognized: only UTC and offsets are",
+        return kl_fail(err, KL_E_UNSUPPORTED,
+            "time zone \"%.*s\" not recognized: only UTC and fixed offsets are supported",
             (int)KL_MIN(args[0].len, 64u), args[0].s);
     }
     return shift(&args[1], east, ret, err);

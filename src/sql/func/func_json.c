@@ -81,7 +81,7 @@ enum kl_rc kl_func__json_in_elements(KL_FUNC_ARGS) {
         return KL_OK;
     }
     if (!kl_json_walk(&w, kl_val_slice(&args[1]), false)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "cannot extract elements from what is not an array");
+        return kl_fail(err, KL_E_INVALID_INPUT, "cannot extract elements from a non-array");
     }
     while (kl_json_next(&w, &key, &element)) {
         struct kl_val text = kl_val_null(KL_T_TEXT), v;
@@ -292,7 +292,7 @@ struct matching {
 };
 
 static void too_much(struct matching *m) {
-    m->rc = kl_fail(m->err, KL_E_TOO_LARGE, "these JSON values are too large to compare");
+    m->rc = kl_fail(m->err, KL_E_TOO_LARGE, "JSON values are too large or too deeply nested to compare");
 }
 
 static bool holds(struct matching *m, struct kl_slice a, struct kl_slice b, bool top);

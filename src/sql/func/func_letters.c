@@ -24,8 +24,8 @@ static enum kl_rc map_case(
         if (code < 0x80) {
             out[n++] = (char)(code - (uint32_t)from < 26 ? code ^ ('a' - 'A') : code);
         } else if (!kl_utf8_locale()) {
-            return kl_fail(
-                err, KL_E_UNSUPPORTED, "the case of letters beyond ASCII needs the locale C.UTF-8 on the server");
+            return kl_fail(err, KL_E_UNSUPPORTED,
+                "case conversion of non-ASCII letters requires the locale C.UTF-8 on the server");
         } else {
             n += put_char(out + n, to_upper ? kl_utf8_upper(code) : kl_utf8_lower(code));
         }
@@ -202,7 +202,7 @@ enum kl_rc kl_func__translate(KL_FUNC_ARGS) {
     struct kl_slice s = kl_val_slice(&args[0]), from = kl_val_slice(&args[1]), to = kl_val_slice(&args[2]);
     struct kl_buf out;
     if ((uint64_t)s.len * from.len > UINT32_MAX) {
-        return kl_fail(err, KL_E_TOO_LARGE, "translate() of a text and a set this long");
+        return kl_fail(err, KL_E_TOO_LARGE, "string and character set are too long for translate()");
     }
     KL_TRY(kl_eval_charge(ev, (uint64_t)s.len * from.len, err)); /* the set is searched linearly for each character */
     kl_buf_init(&out, 0);

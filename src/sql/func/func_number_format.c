@@ -134,11 +134,11 @@ static enum kl_rc read_template(struct kl_slice format, struct template *t, stru
         return kl_fail(err, KL_E_EXEC, "cannot use \"S\" and \"PL\"/\"MI\"/\"SG\"/\"PR\" together");
     }
     if (t->ordinal && t->whole == 0 && !t->point) {
-        return kl_fail(err, KL_E_EXEC, "a number format needs a 9 or 0 for \"TH\"");
+        return kl_fail(err, KL_E_EXEC, "\"TH\" requires a 9 or 0 in the number format");
     }
     t->sign_behind |= t->sign && t->sign_at == t->whole;
     if (t->whole + t->part > MAX_DIGITS) {
-        return kl_fail(err, KL_E_EXEC, "a number format has at most %d digits", MAX_DIGITS);
+        return kl_fail(err, KL_E_EXEC, "number format cannot have more than %d digits", MAX_DIGITS);
     }
     return KL_OK;
 }

@@ -19,7 +19,7 @@ static void split_name(struct kl_slice text, struct kl_sequence_call *c) {
 static enum kl_rc call(
     struct kl_eval *ev, const struct kl_val *name, struct kl_sequence_call c, struct kl_val *ret, struct kl_err *err) {
     if (ev->session == NULL || ev->session->sequences == NULL) {
-        return kl_fail(err, KL_E_EXEC, "functions of sequences cannot be called here");
+        return kl_fail(err, KL_E_EXEC, "sequence functions cannot be called here");
     }
     if (name != NULL && name->len > 0) {
         split_name(kl_val_slice(name), &c);

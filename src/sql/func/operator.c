@@ -121,5 +121,6 @@ enum kl_rc kl_expr_op(struct kl_expr_builder *b, struct kl_slice text, struct kl
     case KL_OP_NONE:
         break;
     }
-    return kl_fail_at(err, KL_E_UNSUPPORTED, position, "the operator %.*s has no native form", KL_FMT(text));
+    return kl_fail_at(
+        err, KL_E_UNSUPPORTED, position, "operator %.*s is not supported by the native executor", KL_FMT(text));
 }

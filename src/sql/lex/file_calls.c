@@ -42,14 +42,14 @@ enum kl_rc kl_sql_file_calls(
             continue;
         }
         if (n == KL_SQL_MAX_FILE_CALLS) {
-            return kl_fail(err, KL_E_TOO_MANY_FILES, "FILE(...) stands more than %d times in the statement",
-                KL_SQL_MAX_FILE_CALLS);
+            return kl_fail(
+                err, KL_E_TOO_MANY_FILES, "statement contains more than %d FILE(...) calls", KL_SQL_MAX_FILE_CALLS);
         }
         size_t at = (size_t)(t[1].text.ptr - sql.ptr), end = (size_t)(t[4].text.ptr + 1 - sql.ptr);
         calls[n] = (struct kl_file_call){.at = at, .len = end - at};
         enum kl_rc rc = read_name(&t[3], arena, &calls[n++].name);
         if (rc != KL_OK) {
-            return kl_fail_at(err, KL_E_INVALID_SQL, (int)at + 1, "the name in FILE(...) cannot be read");
+            return kl_fail_at(err, KL_E_INVALID_SQL, (int)at + 1, "invalid file name in FILE(...)");
         }
     } while (t[4].kind != KL_TOK_END && t[4].kind != KL_TOK_BAD);
     *ret = calls;

@@ -24,9 +24,9 @@ enum kl_rc kl_sql_check_params(struct kl_slice sql, size_t n, struct kl_err *err
     if (n <= highest) {
         return KL_OK;
     }
-    kl_fail(err, KL_E_INVALID_PARAMETER, "%zu parameter%s given, but the statement has places for %zu", n,
+    kl_fail(err, KL_E_INVALID_PARAMETER, "%zu parameter%s given, but the statement has placeholders for %zu", n,
         n == 1 ? " is" : "s are", highest);
-    kl_err_hint(err, "The values of params stand for $1, $2 and so on in the text, not for ?.");
+    kl_err_hint(err, "Refer to the values of params as $1, $2 and so on, not as ?.");
     return KL_E_INVALID_PARAMETER;
 }
 
@@ -80,7 +80,7 @@ void kl_sql__hint_params(struct kl_slice stmt, struct kl_params params, struct k
                   t[3].kind == KL_TOK_PARAM;
         if (operator&& in && is_array(kl_slice_from(t[3].text, 1), params)) {
             bool not = t[0].kind == KL_TOK_WORD && kl_slice_ieq_str(t[0].text, "not");
-            kl_err_hint(err, "%.*s is a list: write %s(%.*s) in place of %sIN (%.*s).", KL_FMT(t[3].text),
+            kl_err_hint(err, "%.*s is a list: write %s(%.*s) instead of %sIN (%.*s).", KL_FMT(t[3].text),
                 not ? "<> ALL" : "= ANY", KL_FMT(t[3].text), not ? "NOT " : "", KL_FMT(t[3].text));
             return;
         }

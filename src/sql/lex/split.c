@@ -19,13 +19,13 @@ struct splitter {
  * is full. */
 static enum kl_rc push(struct splitter *s, const char *from, const char *to, struct kl_err *err) {
     if (s->n == KL_SQL_MAX_STATEMENTS) {
-        return kl_fail(err, KL_E_BATCH_PARSE, "Too many statements in one request (at most %d)", KL_SQL_MAX_STATEMENTS);
+        return kl_fail(err, KL_E_BATCH_PARSE, "too many statements in one request (at most %d)", KL_SQL_MAX_STATEMENTS);
     }
     if (s->n == s->cap) {
         size_t cap = s->cap ? s->cap * 4 : 4;
         struct kl_stmt_text *list = KL_ARENA_ARRAY(s->arena, struct kl_stmt_text, cap);
         if (!list) {
-            return kl_fail(err, KL_E_TOO_LARGE, "Request is too large");
+            return kl_fail(err, KL_E_TOO_LARGE, "request is too large");
         }
         if (s->n > 0) {
             memcpy(list, s->list, s->n * sizeof(*list));

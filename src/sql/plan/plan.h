@@ -349,10 +349,11 @@ struct kl_plan_file {
 /* Sets format, delimiter, lines, extension and compression_suffix from the extension of a path. Returns false if the
  * extension is not supported. */
 bool kl_data_file_name(struct kl_slice path, struct kl_plan_file *ret);
-#define KL_DATA_ENDINGS ".parquet, .csv, .tsv, .json, .jsonl or .ndjson, but for Parquet also with .gz or .zst"
+#define KL_DATA_ENDINGS                                                                                                \
+    ".parquet, .csv, .tsv, .json, .jsonl or .ndjson (all except .parquet may be followed by .gz or .zst)"
 /* Returns the CSV delimiter that s specifies, or 0 if s is not a valid delimiter. */
 char kl_data_delimiter(struct kl_slice s);
-#define KL_DATA_DELIMITER "is one ASCII character, not a quote"
+#define KL_DATA_DELIMITER "must be a single ASCII character other than a double quote"
 #define KL_PLAN_FILES_MAX 8 /* maximum number of files in one statement; each may be a pattern */
 struct kl_plan_duck {
     struct kl_slice sql; /* SQL in DuckDB's dialect; table n is kl_scan_n(), and $1, $2, ... are bound->vals */

@@ -283,7 +283,7 @@ static enum kl_rc param_value(struct shaper *s, struct kl_slice text, size_t *re
     }
     if (n == 0 || n > s->in->n_params) {
         return kl_fail_at(s->err, KL_E_INVALID_PARAMETER, (int)(text.ptr - s->in->stmt.ptr) + 1,
-            "Parameter %.*s has no value (%zu given)", KL_FMT(text), s->in->n_params);
+            "parameter %.*s has no value (%zu given)", KL_FMT(text), s->in->n_params);
     }
     *ret = (size_t)n - 1;
     return KL_OK;

@@ -83,7 +83,7 @@ enum kl_rc kl_regex_get(
         }
     }
     if (!kl_utf8_locale()) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "regular expressions need the locale C.UTF-8 on the server");
+        return kl_fail(err, KL_E_UNSUPPORTED, "regular expressions require the locale C.UTF-8 on the server");
     }
     struct kl_regex *re;
     make_room(all);

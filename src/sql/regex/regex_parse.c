@@ -409,8 +409,8 @@ static enum kl_rc parse_capture(struct parsing *p, uint32_t *ret) {
     struct kl_regex *re = p->re;
     uint32_t inside, number = re->n_captures + 1;
     if (number > KL_REGEX_MAX_CAPTURES) {
-        return kl_fail(p->err, KL_E_UNSUPPORTED, "a regular expression with more than %d parentheses is not supported",
-            KL_REGEX_MAX_CAPTURES);
+        return kl_fail(p->err, KL_E_UNSUPPORTED,
+            "regular expressions with more than %d capture groups are not supported", KL_REGEX_MAX_CAPTURES);
     }
     re->n_captures++;
     KL_TRY(parse_inside(p, &inside));

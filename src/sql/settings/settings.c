@@ -99,8 +99,7 @@ enum kl_rc kl_settings_get(
         pthread_mutex_unlock(&s->lock);
     }
     if (copy.ptr == NULL) {
-        return value == NULL ? unknown(name, err)
-                             : kl_fail(err, KL_E_TOO_LARGE, "the request is larger than its memory");
+        return value == NULL ? unknown(name, err) : kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
     *ret = copy;
     return KL_OK;
@@ -145,8 +144,8 @@ static enum kl_rc change(struct kl_settings *s, struct kl_slice name, struct kl_
     }
     if (!has_room(s, name.len + value.len)) {
         return kl_fail(err, KL_E_TOO_LARGE,
-            "too many settings: a connection and its transaction hold at most %d changes of %zu bytes together",
-            CHANGES_MAX, BYTES_MAX);
+            "too many settings: a connection is limited to %d changes with a total size of %zu bytes", CHANGES_MAX,
+            BYTES_MAX);
     }
     append(s, name, value, scope);
     s->n_kept = scope <= KL_SETTING_START ? s->n : s->n_kept;
@@ -172,7 +171,8 @@ enum kl_rc kl_settings_set(struct kl_settings *s, struct kl_slice name, struct k
     char room[KL_SETTING_VALUE_MAX + 1];
     struct kl_buf usual = kl_buf_on(room, sizeof room);
     if (!is_text(name) || !is_text(value) || value.len > KL_SETTING_VALUE_MAX) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "a setting is UTF-8 text of at most %d bytes", KL_SETTING_VALUE_MAX);
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "setting must be valid UTF-8 text of at most %d bytes", KL_SETTING_VALUE_MAX);
     }
     KL_TRY(check_name(name, d, scope == KL_SETTING_SERVER, err));
     if (d != NULL && value.ptr != NULL) {

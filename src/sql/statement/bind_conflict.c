@@ -31,7 +31,7 @@ static enum kl_rc named_columns(
         const PgQuery__IndexElem *e = infer->index_elems[i]->index_elem;
         int at = kl_sql__at(b, infer->location);
         if (!e || e->expr || e->n_collation > 0 || e->n_opclass > 0 || !e->name || !e->name[0]) {
-            return kl_fail_at(err, KL_E_UNSUPPORTED, at, "ON CONFLICT on anything but columns is not supported");
+            return kl_fail_at(err, KL_E_UNSUPPORTED, at, "ON CONFLICT supports only plain columns as its target");
         }
         int col = kl_sql__column(b->table, kl_pg__slice(e->name));
         if (col == KL_COL_NONE) {
@@ -56,7 +56,7 @@ static enum kl_rc by_columns(
     }
     if (infer->where_clause) {
         return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, infer->location),
-            "ON CONFLICT (...) WHERE is not supported: no index is partial");
+            "ON CONFLICT (...) WHERE is not supported: there are no partial indexes");
     }
     KL_TRY(named_columns(b, infer, named, err));
     if (same_columns(t, named, t->pk, t->n_pk)) {
@@ -97,11 +97,11 @@ static enum kl_rc assigned_column(struct kl_binder *b, const PgQuery__ResTarget 
     struct kl_slice name = kl_pg__slice(r->name);
     int at = kl_sql__at(b, r->location), col = kl_sql__column(b->table, name);
     if (r->n_indirection > 0) {
-        return kl_fail_at(err, KL_E_UNSUPPORTED, at, "SET of a part of a column is not supported");
+        return kl_fail_at(err, KL_E_UNSUPPORTED, at, "assignment to a part of a column is not supported");
     }
     if (col < 0 && name.len > 0 && name.ptr[0] == '_') {
         return kl_fail_at(
-            err, KL_E_INVALID_SQL, at, "Column '%.*s' is a system column and cannot be written", KL_FMT(name));
+            err, KL_E_INVALID_SQL, at, "column \"%.*s\" is a system column and cannot be written", KL_FMT(name));
     }
     if (col < 0) {
         return kl_sql__no_column(b->table, KL_SLICE_NONE, name, at, err);
@@ -208,7 +208,8 @@ enum kl_rc kl_sql__bind_conflict(
     }
     if (b->table->type == KL_TABLE_STREAM) {
         return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, o->location),
-            "ON CONFLICT is not supported for STREAM tables: a row takes the place of the older one with its key");
+            "ON CONFLICT is not supported for STREAM tables: a new row always replaces the older row with the same "
+            "key");
     }
     if (!o->infer && update) {
         return kl_fail_at(err, KL_E_INVALID_SQL, kl_sql__at(b, o->location),

@@ -28,9 +28,9 @@ enum kl_rc kl_sql__may_assign(const struct kl_column *c, struct kl_err *err) {
     if (c->def.kind != KL_DEFAULT_SEQUENCE || c->def.sequence.kind != KL_SEQUENCE_ALWAYS) {
         return KL_OK;
     }
-    kl_fail(err, KL_E_EXEC, "column \"%s\" is an identity column defined as GENERATED ALWAYS: it takes DEFAULT alone",
-        c->name);
-    kl_err_hint(err, "An INSERT with OVERRIDING SYSTEM VALUE may give it a value.");
+    kl_fail(err, KL_E_EXEC,
+        "column \"%s\" is an identity column defined as GENERATED ALWAYS: only DEFAULT can be assigned", c->name);
+    kl_err_hint(err, "Use INSERT with OVERRIDING SYSTEM VALUE to supply a value.");
     return KL_E_EXEC;
 }
 
@@ -59,7 +59,7 @@ static enum kl_rc bind_native(
     struct kl_binder *b, const struct kl_change_parts *parts, struct kl_plan_dml *dml, struct kl_err *err) {
     if (parts->with || parts->n_from > 0) {
         const char *from_keyword = parts->set ? "FROM" : "USING";
-        return kl_fail(err, KL_E_UNSUPPORTED, "%s with %s needs the analytical executor", parts->verb,
+        return kl_fail(err, KL_E_UNSUPPORTED, "%s with %s requires the analytical executor", parts->verb,
             parts->with ? "WITH" : from_keyword);
     }
     struct kl_expr *filter = NULL;
@@ -113,7 +113,7 @@ static enum kl_rc bind_change(
     struct kl_err native = {0};
     if (!parts->where && !b->ctx->session->connection) {
         kl_fail(err, KL_E_INVALID_SQL, "%s requires a WHERE clause", parts->verb);
-        kl_err_hint(err, "Every row is meant? Say so with WHERE TRUE.");
+        kl_err_hint(err, "To affect every row, use WHERE TRUE.");
         return KL_E_INVALID_SQL;
     }
     if (parts->set) {
@@ -162,7 +162,7 @@ enum kl_rc kl_sql__bind_update(struct kl_binder *b, PgQuery__UpdateStmt *s, stru
     KL_TRY(open_target(b, s->relation, "update", &dml, err));
     if (b->table->type == KL_TABLE_STREAM) {
         kl_fail(err, KL_E_EXEC, "UPDATE not supported for STREAM tables");
-        kl_err_hint(err, "INSERT the row again: it takes the place of the older one with its primary key.");
+        kl_err_hint(err, "INSERT the row again; it replaces the older row with the same primary key.");
         return KL_E_EXEC;
     }
     return bind_change(b, &parts, dml, err);
@@ -196,7 +196,7 @@ enum kl_rc kl_sql__bind_truncate(struct kl_binder *b, const PgQuery__TruncateStm
     KL_TRY(open_target(b, s->relations[0]->range_var, "truncate", &dml, err));
     if (kl_auth_is_guarded(b->ctx->session, b->table)) {
         kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied to truncate table %s", b->table->qualified.ptr);
-        kl_err_hint(err, "DELETE .. WHERE TRUE removes the rows that its policies let you remove.");
+        kl_err_hint(err, "Use DELETE .. WHERE TRUE to remove the rows that the table's policies allow you to delete.");
         return KL_E_PERMISSION_DENIED;
     }
     return kl_sql__open_write(b, err);

@@ -10,11 +10,11 @@ static enum kl_rc bind_target(struct kl_binder *b, const PgQuery__ResTarget *r, 
     struct kl_slice name = kl_pg__slice(r->name);
     int at = kl_sql__at(b, r->location), col = kl_sql__column(b->table, name);
     if (r->n_indirection > 0) {
-        return kl_fail_at(err, KL_E_UNSUPPORTED, at, "a part of column \"%.*s\" cannot be assigned", KL_FMT(name));
+        return kl_fail_at(err, KL_E_UNSUPPORTED, at, "cannot assign to a part of column \"%.*s\"", KL_FMT(name));
     }
     if (col < 0 && name.len > 0 && name.ptr[0] == '_') {
         return kl_fail_at(
-            err, KL_E_INVALID_SQL, at, "Column '%.*s' is a system column and cannot be written", KL_FMT(name));
+            err, KL_E_INVALID_SQL, at, "column \"%.*s\" is a system column and cannot be written", KL_FMT(name));
     }
     if (col < 0) {
         kl_sql__no_column(b->table, KL_SLICE_NONE, name, at, err);

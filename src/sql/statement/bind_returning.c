@@ -15,7 +15,7 @@ static enum kl_rc bind_list(
     if (rc == KL_E_UNSUPPORTED) {
         kl_err_prefix(err, "RETURNING");
     } else if (rc == KL_E_EXEC && write->query && b->plan->kind != KL_PLAN_INSERT && err && !err->hint[0]) {
-        kl_err_hint(err, "RETURNING names columns of the table that is changed");
+        kl_err_hint(err, "RETURNING can only refer to columns of the target table.");
     }
     KL_TRY(rc);
     write->returning = o.exprs;

@@ -183,7 +183,8 @@ static enum kl_rc type_rows(
         for (size_t i = 0; i < from->n_items; i++) {
             to->items[i] = from->items[i];
             if (kl_pg__is_default(from->items[i])) {
-                return kl_fail(err, KL_E_UNSUPPORTED, "DEFAULT beside a subquery in VALUES is not supported");
+                return kl_fail(
+                    err, KL_E_UNSUPPORTED, "DEFAULT is not supported in a VALUES list that contains a subquery");
             }
             if (i < n_cols) {
                 KL_TRY(typed(b, from->items[i], cols[i], &to->items[i], err));
@@ -235,7 +236,7 @@ static enum kl_rc merge_with(
         return KL_OK;
     }
     if (inner->recursive || outer->recursive) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "WITH RECURSIVE beside another WITH is not supported");
+        return kl_fail(err, KL_E_UNSUPPORTED, "WITH RECURSIVE combined with another WITH clause is not supported");
     }
     size_t n = outer->n_ctes + inner->n_ctes;
     PgQuery__Node **ctes = KL_ARENA_ARRAY(b->eb.arena, PgQuery__Node *, n + 1);
@@ -303,7 +304,7 @@ static enum kl_rc one_of_row(
         plain = !kl_pg__is_star(s->target_list[i]->res_target->val, &star);
     }
     if (!plain) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "this assignment of several columns is not supported");
+        return kl_fail(err, KL_E_UNSUPPORTED, "this form of multiple-column assignment is not supported");
     }
     if (s->n_target_list != (size_t)m->ncolumns || m->colno < 1 || m->colno > m->ncolumns) {
         return kl_fail(err, KL_E_INVALID_SQL, "number of columns does not match number of values");

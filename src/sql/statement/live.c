@@ -11,7 +11,7 @@
 
 /* ---- Row-by-row subscriptions. KL_E_UNSUPPORTED means that the query must be re-run instead. ---- */
 static enum kl_rc needs_rerun(struct kl_err *err) {
-    return kl_fail(err, KL_E_UNSUPPORTED, "this is not kept up to date row by row");
+    return kl_fail(err, KL_E_UNSUPPORTED, "this query cannot be maintained row by row");
 }
 
 static bool reads_one_table(const PgQuery__SelectStmt *s) {
@@ -267,7 +267,7 @@ static enum kl_rc bind_rows(struct kl_binder *b, const PgQuery__SelectStmt *s, s
 /* ---- Re-run subscriptions ---- */
 static enum kl_rc check_uses(const struct kl_plan *p, struct kl_err *err) {
     if (p->uses & KL_USES_CHANCE) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "A subscription cannot use functions that give another value each time");
+        return kl_fail(err, KL_E_UNSUPPORTED, "a subscription cannot use volatile functions");
     }
     return KL_OK;
 }
@@ -362,8 +362,8 @@ static enum kl_rc bind_rerun(const struct kl_sql_ctx *ctx, const struct kl_query
     const struct kl_plan *q = plan->query;
     KL_TRY(check_uses(q, err));
     if (!kl_plan_next_table(q, &(size_t){0})) {
-        return kl_fail(err, KL_E_UNSUPPORTED,
-            "A subscription must read a table: nothing could ever change the rows of this query");
+        return kl_fail(
+            err, KL_E_UNSUPPORTED, "a subscription must read a table; the result of this query can never change");
     }
     plan->uses = q->uses;
     plan->is_window = q->uses & KL_USES_CLOCK && q->kind == KL_PLAN_SELECT && q->table && reads_window(q->select) &&

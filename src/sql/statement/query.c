@@ -90,14 +90,15 @@ enum kl_rc kl_sql__plan_select(const struct kl_sql_ctx *ctx, const struct kl_que
         KL_TRY(kl_sql__bind_select(&b, s, err));
         if (plan->guard != NULL) {
             /* otherwise a user who joins a chat room, for example, could read messages that were deleted earlier */
-            return kl_fail(err, KL_E_PERMISSION_DENIED, "policies open no deleted rows of table %s: leave _deleted out",
+            return kl_fail(err, KL_E_PERMISSION_DENIED,
+                "deleted rows of table %s cannot be read under its policies; remove _deleted from the query",
                 b.table->qualified.ptr);
         }
         enum kl_table_type type = b.table->type;
         if (type == KL_TABLE_USER || type == KL_TABLE_SHARED) {
             return KL_OK;
         }
-        return kl_fail(err, KL_E_UNSUPPORTED, "deleted rows are kept in USER and SHARED tables only");
+        return kl_fail(err, KL_E_UNSUPPORTED, "deleted rows are retained only in USER and SHARED tables");
     }
     KL_TRY(kl_sql__check_deleted_select(&b, s, err));
     enum kl_rc rc = kl_sql__bind_select(&b, s, err);

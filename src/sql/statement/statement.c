@@ -9,7 +9,7 @@ static enum kl_rc bind_node(const struct kl_sql_ctx *ctx, const struct kl_query_
         if (n->node_case == PG_QUERY__NODE__NODE_SELECT_STMT) {
             return kl_sql__bind_live(ctx, in, n->select_stmt, plan, err);
         }
-        return kl_fail(err, KL_E_INVALID_SQL, "A subscription needs one SELECT statement");
+        return kl_fail(err, KL_E_INVALID_SQL, "a subscription requires a single SELECT statement");
     }
     kl_sql__binder_init(&b, ctx, in, plan);
     switch (n->node_case) {

@@ -41,7 +41,7 @@ static enum kl_rc find_column(const struct kl_sql_ctx *ctx, struct search *s) {
     const char *id = kl_pg__text_const(s->call->args[0]), *col = kl_pg__text_const(s->call->args[1]);
     const char *dot = id ? strchr(id, '.') : NULL;
     if (!id || !col) {
-        return kl_fail(s->err, KL_E_INVALID_SQL, "vector_search needs its table and column as literal texts");
+        return kl_fail(s->err, KL_E_INVALID_SQL, "vector_search requires string literals for its table and column");
     }
     if (!dot || dot == id || dot[1] == '\0' || strchr(dot + 1, '.')) {
         return kl_fail(
@@ -59,7 +59,7 @@ static enum kl_rc find_column(const struct kl_sql_ctx *ctx, struct search *s) {
     if (s->table->n_pk == 1) {
         return KL_OK;
     }
-    return kl_fail(s->err, KL_E_UNSUPPORTED, "vector_search needs a table with a primary key of one column");
+    return kl_fail(s->err, KL_E_UNSUPPORTED, "vector_search requires a table with a single-column primary key");
 }
 
 /* Writes the query vector to s->query as SQL. It may be a string, an ARRAY[...] of numbers, or a parameter. */
@@ -150,7 +150,7 @@ static enum kl_rc put_outputs(const struct search *s, const PgQuery__SelectStmt 
         }
         const char *name = ref ? kl_pg__string(ref->fields[ref->n_fields - 1]) : NULL;
         if (!name || !output(s, name, out)) {
-            return kl_fail(s->err, KL_E_UNSUPPORTED, "of vector_search only row_id and score can be selected");
+            return kl_fail(s->err, KL_E_UNSUPPORTED, "only row_id and score can be selected from vector_search");
         }
         kl_buf_puts(out, " AS ");
         kl_name_to_sql(kl_slice_str(t->name && t->name[0] ? t->name : name), out);
@@ -182,8 +182,9 @@ static enum kl_rc put_select(
     }
     if (from->where_clause || from->n_sort_clause > 0 || from->limit_count || from->limit_offset ||
         from->n_group_clause > 0 || from->n_distinct_clause > 0 || from->with_clause) {
-        kl_fail(s->err, KL_E_UNSUPPORTED, "vector_search stands alone: SELECT row_id, score FROM vector_search(...)");
-        kl_err_hint(s->err, "For conditions and joins write SELECT ... ORDER BY column <=> query LIMIT n.");
+        kl_fail(s->err, KL_E_UNSUPPORTED,
+            "vector_search cannot be combined with other clauses; use SELECT row_id, score FROM vector_search(...)");
+        kl_err_hint(s->err, "For conditions and joins, use SELECT ... ORDER BY column <=> query LIMIT n.");
         return KL_E_UNSUPPORTED;
     }
     KL_TRY(find_column(ctx, s));
@@ -212,7 +213,7 @@ enum kl_rc kl_sql__plan_vector_search(const struct kl_sql_ctx *ctx, const struct
     struct kl_buf text = {0};
     PgQuery__ParseResult *tree = NULL;
     if (!in->plain) { /* the rewrite needs the literal arguments, which a fingerprint has replaced with parameters */
-        return kl_fail(err, KL_E_UNSUPPORTED, "vector_search is planned as written");
+        return kl_fail(err, KL_E_UNSUPPORTED, "vector_search must be planned from the original statement text");
     }
     enum kl_rc rc = put_select(ctx, &search, s, &text);
     if (rc == KL_OK) {

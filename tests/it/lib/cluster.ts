@@ -49,7 +49,7 @@ export async function findLeader(nodes: Server[]): Promise<Server> {
         return node;
       }
     }
-    throw new Error('nobody leads');
+    throw new Error('the cluster has no leader');
   }, 30_000);
 }
 
@@ -97,7 +97,7 @@ export async function untilWhole(nodes: Server[]): Promise<void> {
       const ready = await fetch(`${node.url}/health/ready`);
       const said = await ready.text();
       if (Number(active) !== nodes.length || !ready.ok) {
-        throw new Error(`${node.url} has ${active} active servers, and says ${said}`);
+        throw new Error(`${node.url} reports ${active} active nodes, and its readiness check returns ${said}`);
       }
     }, 120_000);
   }

@@ -27,7 +27,7 @@ export async function ended(root: Client, id: string, ms = 30_000): Promise<Row>
     if (job.finished_at) {
       return job;
     }
-    assert.ok(Date.now() < end, `the job does not end: ${JSON.stringify(job)}`);
+    assert.ok(Date.now() < end, `the job did not finish in time: ${JSON.stringify(job)}`);
     await sleep(pause); // Back off between polls, because jobs only get idle processor time.
   }
 }

@@ -107,14 +107,14 @@ export function compareRows(found: unknown[][], expected: Value[][], ordered: bo
   const some = (lines: string[]) => (lines.length > 8 ? [...lines.slice(0, 8), '…'] : lines).map((l) => `  ${l}`);
   const order = missing.length + extra.length === 0 ? ['in another order:', ...some(have), 'not:', ...some(want)] : [];
   const told = [
-    `${have.length} rows, not ${want.length}; missing ${missing.length}:`, ...some(missing),
-    `too many or different ${extra.length}:`, ...some(extra), ...order
+    `${have.length} rows instead of ${want.length}; ${missing.length} missing:`, ...some(missing),
+    `${extra.length} unexpected or different:`, ...some(extra), ...order
   ];
   return { text: told.join('\n'), ids: new Set(ids ? [...missing, ...extra].map((l) => l.split(' | ')[0]) : []) };
 }
 function compareCount(result: Result, expected: number): Difference | undefined {
   return result.row_count === expected ? undefined :
-    { text: `${result.row_count} rows, not ${expected}`, ids: new Set() };
+    { text: `${result.row_count} rows instead of ${expected}`, ids: new Set() };
 }
 
 // ---- statements of one user, who is the only writer of these partitions ----

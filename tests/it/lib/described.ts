@@ -46,7 +46,7 @@ function compile(type: string): Check {
     const checks = parts.map(compile);
     return (value, at) => {
       const wrong = checks.map((check) => check(value, at));
-      return wrong.includes(undefined) ? undefined : `${at} is none of ${type}: ${wrong.join('; ')}`;
+      return wrong.includes(undefined) ? undefined : `${at} does not match ${type}: ${wrong.join('; ')}`;
     };
   }
   if (type.endsWith('[]')) {

@@ -90,7 +90,7 @@ export class Raw {
   static async request(port: number, request: string, more: Buffer = Buffer.alloc(0)): Promise<Raw> {
     const raw = Raw.connect(port);
     raw.write(Buffer.concat([Buffer.from(request, 'latin1'), more]));
-    await eventually(() => assert.ok(raw.head !== '' || raw.ended, 'the handshake is answered'), 5000);
+    await eventually(() => assert.ok(raw.head !== '' || raw.ended, 'no response to the handshake'), 5000);
     return raw;
   }
   static async open(port: number, headers: Headers = {}, path = '/v1/ws'): Promise<Raw> {
@@ -136,11 +136,11 @@ export class Raw {
     } else if (short === 127) {
       length = Number(b.readBigUInt64BE(2));
     }
-    assert.equal(b[1] & 0x80, 0, 'a server does not mask');
-    assert.equal(b[0] & 0xf0, 0x80, 'no reserved bits, no fragments');
+    assert.equal(b[1] & 0x80, 0, 'the server must not mask frames');
+    assert.equal(b[0] & 0xf0, 0x80, 'reserved bits and fragments are not expected');
     assert.ok(Object.values(op).includes((b[0] & 15) as 0), `opcode ${b[0] & 15}`);
-    assert.ok(short < 126 || length > (short === 126 ? 125 : 65535), `the shortest form of the length ${length}`);
-    assert.ok(!this.frames.some((f) => f.op === op.close), 'nothing follows a close frame');
+    assert.ok(short < 126 || length > (short === 126 ? 125 : 65535), `length ${length} is not minimally encoded`);
+    assert.ok(!this.frames.some((f) => f.op === op.close), 'no frame may follow a close frame');
     if (b.length < at + length) {
       return false;
     }
@@ -167,7 +167,7 @@ export class Raw {
   async message(match: (m: Message) => boolean, ms = 5000): Promise<Message> {
     return await eventually(() => {
       const found = this.messages().find(match);
-      assert.ok(found, `a message like ${match}; have ${JSON.stringify(this.messages())}`);
+      assert.ok(found, `no message matches ${match}; received ${JSON.stringify(this.messages())}`);
       return found;
     }, ms);
   }
@@ -175,7 +175,7 @@ export class Raw {
     return await eventually(() => {
       const found = this.frames.find((f) => f.op === opcode);
       assert.ok(found,
-        `a frame ${opcode}; have ` +
+        `no frame with opcode ${opcode}; received ` +
           JSON.stringify(this.frames.map((f) => [f.op, f.payload.toString().slice(0, 100)])));
       return found;
     }, ms);
@@ -189,9 +189,9 @@ export class Raw {
   // Returns the close reason.
   async closes(codes: number[], ms = 5000): Promise<string> {
     const { code, reason } = await this.closeFrame(ms);
-    assert.ok(codes.includes(code), `close code ${code} (${reason}), not ${codes}`);
+    assert.ok(codes.includes(code), `close code ${code} (${reason}), expected ${codes}`);
     this.send(op.close, closePayload(code));
-    await eventually(() => assert.ok(this.ended, 'the connection ends'), 5000);
+    await eventually(() => assert.ok(this.ended, 'the connection is still open'), 5000);
     return reason;
   }
   // Sends a ping and waits for its pong. This shows that the server has processed all earlier frames and that the
@@ -200,7 +200,7 @@ export class Raw {
     const mark = randomBytes(8).toString('hex');
     this.send(op.ping, mark);
     await eventually(
-      () => assert.ok(this.frames.some((f) => f.op === op.pong && f.payload.toString() === mark), 'a pong'), 5000);
+      () => assert.ok(this.frames.some((f) => f.op === op.pong && f.payload.toString() === mark), 'no pong'), 5000);
   }
   end(): void {
     this.tcp.destroy();

@@ -86,9 +86,9 @@ const rules: Record<string, string[]> = {
   // History. The sender must replace SOME_CHANGE with the ID of a recent change.
   when: ["'0 seconds ago'", "'0.3 seconds ago'", "'2 seconds ago'", "'{long} ago'", 'TIMESTAMP {value}'],
   past: [
-    '{select} AS OF {moment}', 'SELECT * FROM {any} WHERE {condition} AS OF {moment}', 'SHOW CHANGE SOME_CHANGE',
-    'INSERT INTO {table} SELECT id, x, y FROM {table} ON CONFLICT DO NOTHING AS OF {moment}', 'UNDO SOME_CHANGE',
-    'UNDO SOME_CHANGE', "UNDO ALL BY TOKEN '{name}' SINCE {moment}", 'SELECT * FROM system.changes'
+    '{select} AS OF {when}', 'SELECT * FROM {any} WHERE {condition} AS OF {when}', 'SHOW CHANGE SOME_CHANGE',
+    'INSERT INTO {table} SELECT id, x, y FROM {table} ON CONFLICT DO NOTHING AS OF {when}', 'UNDO SOME_CHANGE',
+    'UNDO SOME_CHANGE', "UNDO ALL BY TOKEN '{name}' SINCE {when}", 'SELECT * FROM system.changes'
   ],
 
   // Background work: storages, jobs, backups and topics. Every target path is either below /tmp or rejected by the

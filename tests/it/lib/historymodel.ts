@@ -180,7 +180,7 @@ export class Model {
   }
 
   private record(edits: Edit[], by: string, id: string | undefined): Change[] {
-    assert.equal(id !== undefined, edits.length > 0, 'a commit has a change_id when it keeps history');
+    assert.equal(id !== undefined, edits.length > 0, 'a commit must have a change_id exactly if it records history');
     const parts = [false, true].map((shared) =>
       ({ id: id!, by, shared, edits: edits.filter((e) => ((e.before ?? e.after)!.table === 'board') === shared) }))
       .filter((c) => c.edits.length > 0);
@@ -205,18 +205,19 @@ export class Model {
       if (!last && !target && (!hasGap || any.table === 'board')) {
         undone.push(...run);
       } else if (!same(now, last) || (hasGap && same(now, target))) {
-        assert.ok(take(`${label} skipped`), `${label} has to be skipped`);
+        assert.ok(take(`${label} skipped`), `${label} must be skipped`);
       } else if (same(now, target)) {
         undone.push(...run);
       } else if (take(`${label} refused`)) {
         this.assertRefusable(rows.filter((r) => r.any.h === any.h && same(r.now, r.last)), name);
       } else {
-        assert.ok(take(`${label} ${!target ? 'removed' : now ? 'restored' : 'returned'}`), `${label} has to go back`);
+        const withTarget = now ? 'restored' : 'returned';
+        assert.ok(take(`${label} ${target ? withTarget : 'removed'}`), `${label} must be reverted`);
         edits.push({ name, before: now, after: target });
         undone.push(...run);
       }
     }
-    assert.deepEqual(left, [], 'rows that the undo is not about');
+    assert.deepEqual(left, [], 'UNDO reported unrelated rows');
     for (const { name, before, after } of edits) {
       const { h } = (before ?? after)!;
       this.states.set(h, withRows(this.state(h), [{ name, target: after }]));
@@ -224,7 +225,7 @@ export class Model {
     const parts = this.record(edits, by, id);
     undone.forEach((c) => c.undo = parts.find((part) => part.shared === c.shared) ?? c.undo);
     const histories = [...new Set(rows.map((r) => r.any.h))];
-    histories.forEach((h) => assert.ok(isValid(this.state(h)), 'the constraints hold'));
+    histories.forEach((h) => assert.ok(isValid(this.state(h)), 'a constraint is violated after UNDO'));
     return histories;
   }
 
@@ -257,10 +258,16 @@ export class Model {
     const [state, all] = [this.state(any.h), withRows(this.state(any.h), wanted)];
     const others = [...state.values(), ...all.values()];
     const lacksParent = (rows: State) => ![...rows.values()].some((r) => references(target!, r));
-    assert.ok(!isValid(all), `${name} was refused, although all rows fit`);
-    assert.ok(!target ? others.some((r) => references(r, now!)) :
-      target.table === 'items' ? target.n !== null && (lacksParent(state) || lacksParent(all)) :
-      others.some((r) => collide(r, target)), `${name} was refused without a rival`);
+    assert.ok(!isValid(all), `${name} was rejected, although all rows satisfy the constraints`);
+    let hasConflict: boolean;
+    if (!target) {
+      hasConflict = others.some((r) => references(r, now!));
+    } else if (target.table === 'items') {
+      hasConflict = target.n !== null && (lacksParent(state) || lacksParent(all));
+    } else {
+      hasConflict = others.some((r) => collide(r, target));
+    }
+    assert.ok(hasConflict, `${name} was rejected without a conflicting row`);
   }
 }
 

@@ -106,7 +106,7 @@ export class Client {
       json = JSON.parse(text);
     } catch {
       throw new Error(
-        `the answer is not JSON (${reply.status}): ${text.slice(0, 500)}\nstatement: ${sql.slice(0, 500)}`);
+        `the response is not JSON (${reply.status}): ${text.slice(0, 500)}\nstatement: ${sql.slice(0, 500)}`);
     }
     assertAnswerDescribed('POST', '/v1/api/sql', reply.status, json);
     return { http: reply.status, headers: reply.headers, ...json };
@@ -124,23 +124,23 @@ export class Client {
   // Sends a request that must succeed with exactly one result, and returns that result.
   async ok(sql: string, params?: unknown[], namespace?: string): Promise<Result> {
     const results = await this.all(sql, params, namespace);
-    assert.equal(results.length, 1, `one result for: ${sql}`);
+    assert.equal(results.length, 1, `expected one result for: ${sql}`);
     return results[0];
   }
   async message(sql: string, params?: unknown[]): Promise<string> {
     const result = await this.ok(sql, params);
-    assert.equal(typeof result.message, 'string', `a message for: ${sql}`);
+    assert.equal(typeof result.message, 'string', `expected a message for: ${sql}`);
     return result.message!;
   }
   async rows(sql: string, params?: unknown[], namespace?: string): Promise<unknown[][]> {
     const result = await this.ok(sql, params, namespace);
-    assert.ok(Array.isArray(result.rows), `rows for: ${sql}`);
+    assert.ok(Array.isArray(result.rows), `expected rows for: ${sql}`);
     return result.rows!;
   }
   // Returns the rows as objects keyed by column name. The payloads of topic messages are decoded to strings.
   async objects(sql: string, params?: unknown[]): Promise<Row[]> {
     const result = await this.ok(sql, params);
-    assert.ok(result.schema && result.rows, `rows for: ${sql}`);
+    assert.ok(result.schema && result.rows, `expected rows for: ${sql}`);
     const isMessage = result.schema!.some((c) => c.name === 'topic_id');
     const read = (type: unknown, v: unknown) =>
       isMessage && type === 'Bytes' ? Buffer.from(v as number[]).toString() : v;
@@ -149,8 +149,8 @@ export class Client {
   }
   async value(sql: string, params?: unknown[]): Promise<unknown> {
     const rows = await this.rows(sql, params);
-    assert.equal(rows.length, 1, `one row for: ${sql}`);
-    assert.equal(rows[0].length, 1, `one column for: ${sql}`);
+    assert.equal(rows.length, 1, `expected one row for: ${sql}`);
+    assert.equal(rows[0].length, 1, `expected one column for: ${sql}`);
     return rows[0][0];
   }
   // Asserts that a request fails with a 5xx status, which indicates a failure of the server or a service that it uses.
@@ -169,10 +169,10 @@ export class Client {
     }
     const where = `${reply.http} ${JSON.stringify(reply.error)}\nstatement: ${sql.slice(0, 1000)}`;
     assert.ok(reply.http >= 400, where);
-    assert.ok(reply.http < 500, `not the server's own trouble: ${where}`);
+    assert.ok(reply.http < 500, `unexpected server error: ${where}`);
     assert.deepEqual(reply.results, [], where);
     if (code !== undefined) {
-      assert.ok([code].flat().includes(reply.error!.code), `code ${code}: ${where}`);
+      assert.ok([code].flat().includes(reply.error!.code), `expected code ${code}: ${where}`);
     }
     if (message !== undefined) {
       assert.match(reply.error!.message, message, where);

@@ -55,8 +55,8 @@ export class Inserts {
     for (const node of this.nodes) {
       const rows = await eventually(() => node.root().rows(`SELECT id FROM ${this.table}`), 30_000);
       const there = new Set(rows.map(([id]) => Number(id)));
-      assert.deepEqual([...this.acked].filter((id) => !there.has(id)), [], 'acknowledged and lost');
-      assert.deepEqual([...this.refused].filter((id) => there.has(id)), [], 'refused, and there');
+      assert.deepEqual([...this.acked].filter((id) => !there.has(id)), [], 'acknowledged rows are missing');
+      assert.deepEqual([...this.refused].filter((id) => there.has(id)), [], 'rejected rows were stored');
     }
   }
 }

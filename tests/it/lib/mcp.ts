@@ -102,7 +102,7 @@ export class Agent {
   /** Calls a tool that must fail, and returns the error text. */
   async fails(name: string, args: Row = {}): Promise<string> {
     const outcome = await this.call(name, args);
-    assert.ok(outcome.isError, `${name} ${JSON.stringify(args).slice(0, 500)} has succeeded: ${outcome.text}`);
+    assert.ok(outcome.isError, `${name} ${JSON.stringify(args).slice(0, 500)} did not fail: ${outcome.text}`);
     return outcome.text;
   }
 

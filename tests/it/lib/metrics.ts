@@ -18,8 +18,8 @@ function parseLabels(text: string, line: string): Record<string, string> {
   let rest = text;
   while (rest !== '') {
     const found = /^([a-zA-Z_][a-zA-Z0-9_]*)="((?:[^"\\\n]|\\["\\n])*)"(?:,(?=.)|$)/.exec(rest);
-    assert.ok(found, `labels: ${line}`);
-    assert.ok(!(found[1]! in labels), `a label twice: ${line}`);
+    assert.ok(found, `invalid labels: ${line}`);
+    assert.ok(!(found[1]! in labels), `duplicate label: ${line}`);
     labels[found[1]!] = found[2]!.replace(/\\(.)/g, (_, c: string) => (c === 'n' ? '\n' : c));
     rest = rest.slice(found[0].length);
   }
@@ -30,7 +30,7 @@ function parseSample(line: string): Sample {
   const found = /^([a-zA-Z_:][a-zA-Z0-9_:]*)(?:\{(.*)\})? (\S+)$/.exec(line);
   assert.ok(found, `neither comment nor sample: ${line}`);
   const size = line.includes('_offset_') ? found[3]!.replace(/^-/, '') : found[3]!; // Clock offsets may be negative.
-  assert.match(size, /^(\d+(\.\d+)?(e[+-]?\d+)?)$/, `a finite number that is not negative: ${line}`);
+  assert.match(size, /^(\d+(\.\d+)?(e[+-]?\d+)?)$/, `expected a finite, non-negative number: ${line}`);
   return { name: found[1]!, labels: parseLabels(found[2] ?? '', line), value: Number(found[3]) };
 }
 
@@ -58,12 +58,12 @@ function checkNames(family: Family): void {
   assert.match(name, /^kalamdb_[a-z][a-z0-9]*(_[a-z0-9]+)*$/);
   assert.equal(name.endsWith('_total'), type === 'counter', `${name} is a ${type}`);
   assert.ok(!/_(ms|us|ns|millis|micros|minutes|hours|kb|mb|gb|percent|count|sum|bucket)(_|$)/.test(name),
-    `${name}: base units`);
+    `${name}: the name must use base units`);
   assert.ok(samples.length > 0, `${name} has no samples`);
   const keys = samples.map((s) => JSON.stringify([s.name, Object.entries(s.labels).sort()]));
-  assert.equal(new Set(keys).size, keys.length, `${name}: a sample twice`);
+  assert.equal(new Set(keys).size, keys.length, `${name}: duplicate sample`);
   if (type !== 'histogram') {
-    assert.ok(samples.every((s) => s.name === name), `${name}: foreign samples`);
+    assert.ok(samples.every((s) => s.name === name), `${name}: has samples of another metric`);
   }
 }
 
@@ -73,11 +73,11 @@ function checkHistogram({ name, samples }: Family): void {
   assert.ok(
     buckets.length > 1 && buckets.every((s) => s.name === `${name}_bucket` && Object.keys(s.labels).join() === 'le'));
   assert.equal(buckets.at(-1)!.labels.le, '+Inf');
-  assert.equal(buckets.at(-1)!.value, samples.at(-1)!.value, `${name}: the last bucket holds all`);
+  assert.equal(buckets.at(-1)!.value, samples.at(-1)!.value, `${name}: the last bucket must equal the count`);
   for (let i = 1; i < buckets.length; i++) {
     const bound = (b: Sample): number => (b.labels.le === '+Inf' ? Infinity : Number(b.labels.le));
-    assert.ok(bound(buckets[i]!) > bound(buckets[i - 1]!), `${name}: bounds rise`);
-    assert.ok(buckets[i]!.value >= buckets[i - 1]!.value, `${name}: buckets add up`);
+    assert.ok(bound(buckets[i]!) > bound(buckets[i - 1]!), `${name}: bucket bounds must increase`);
+    assert.ok(buckets[i]!.value >= buckets[i - 1]!.value, `${name}: buckets must be cumulative`);
   }
 }
 
@@ -86,7 +86,7 @@ export class Metrics {
   private readonly values = new Map<string, number>();
   constructor(text: string) {
     this.families = parseFamilies(text);
-    assert.equal(new Set(this.families.map((f) => f.name)).size, this.families.length, 'a family twice');
+    assert.equal(new Set(this.families.map((f) => f.name)).size, this.families.length, 'duplicate metric family');
     for (const family of this.families) {
       checkNames(family);
       if (family.type === 'histogram') {

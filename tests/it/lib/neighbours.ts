@@ -158,8 +158,8 @@ export class Neighbours {
     console.log(shown);
     assert.equal(this.good.failed, undefined, shown);
     if (!underTsan) {
-      assert.ok(beside.insert <= Math.max(GOOD_MS, 3 * alone.insert, commit * took), `INSERT waits: ${shown}`);
-      assert.ok(beside.select <= Math.max(GOOD_MS, 3 * alone.select), `SELECT by key waits: ${shown}`);
+      assert.ok(loaded.insert <= Math.max(GOOD_MS, 3 * alone.insert, commit * took), `slow INSERTs: ${shown}`);
+      assert.ok(loaded.select <= Math.max(GOOD_MS, 3 * alone.select), `slow SELECTs by key: ${shown}`);
       assert.ok(memory < MAX_MEMORY, `memory: ${shown}`);
     }
     return loaded;

@@ -82,7 +82,7 @@ async function listS3(endpoint: string, bucket: string, at: string, keys: typeof
   const { headers } = aws4.sign({ host: url.host, path, service: 's3', region: at }, keys);
   const answer = await fetch(url.origin + path, { headers: headers as Record<string, string> });
   if (answer.status !== 200) {
-    throw new Error(`no listing: ${answer.status} ${await answer.text()}`);
+    throw new Error(`could not list objects: ${answer.status} ${await answer.text()}`);
   }
   return tagged(await answer.text(), 'Key');
 }
@@ -190,7 +190,7 @@ async function makeContainer(endpoint: string, container: string): Promise<void>
     headers: { ...headers, authorization: `SharedKey ${account}:${hmac(text)}` },
   });
   if (answer.status !== 201) {
-    throw new Error(`Azurite made no container: ${answer.status} ${await answer.text()}`);
+    throw new Error(`could not create an Azurite container: ${answer.status} ${await answer.text()}`);
   }
 }
 

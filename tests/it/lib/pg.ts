@@ -192,7 +192,7 @@ export class Postgres {
     this.child.stderr!.setEncoding('utf8').on('data', (chunk: string) => (log = (log + chunk).slice(-4000)));
     for (let wait = 0; wait < 600; wait++) {
       if (this.child.exitCode !== null) {
-        throw new Error(`PostgreSQL ended: ${log}`);
+        throw new Error(`PostgreSQL exited: ${log}`);
       }
       if (existsSync(this.socket) && /ready to accept connections/.test(log)) {
         return;

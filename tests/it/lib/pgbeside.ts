@@ -51,7 +51,7 @@ export async function ask(wire: Wire, a: Ask): Promise<Answer> {
   const of = (letter: string) => all.filter((m) => m.letter === letter);
   const [types] = of('t');
   if (all.at(-1)?.letter !== 'Z') {
-    throw new Error(`the connection ended at ${a.sql}`);
+    throw new Error(`the connection closed during: ${a.sql}`);
   }
   return {
     params: types && Array.from({ length: types.body.readUInt16BE(0) }, (_, i) => types.body.readInt32BE(2 + 4 * i)),

@@ -301,8 +301,8 @@ export function kalamErrorClass(message: string): ErrorClass {
 // the rows may differ; see tiedByRounding().
 export type Verdict = { kind: 'same' | 'error' | 'refused' | 'lazy' } | { kind: 'unsupported'; reason: string }
   | { kind: 'different'; what: string; tied?: boolean };
-const unsupported = new RegExp('not available|not supported|no native form|needs the analytical|unsupported|takes no|' +
-  'does not exist or is not allowed|(function|operator) .* does not exist', 'i');
+const unsupported = new RegExp('not available|not supported|no native form|(needs|requires) the analytical|' +
+  'unsupported|takes no|does not exist or is not allowed|(function|operator) .* does not exist', 'i');
 
 // Returns true for an error from one of KalamDB's range limits: years end at 9999, and decimals cannot be NaN or
 // infinite. See docs/differences.md.
@@ -419,7 +419,7 @@ export function compare(kalam: Reply, pg: PgReply, how: How): Verdict {
         types
           .map((t, i) => (sameType(t, theirs[i], how.sql) ?
             '' :
-            `${mine.schema![i].name} ${t} here, ${theirs[i] ?? pg.columns[i].oid} there`))
+            `${mine.schema![i].name}: kalamdb ${t}, postgresql ${theirs[i] ?? pg.columns[i].oid}`))
           .join(' ')
     };
   }

@@ -52,7 +52,7 @@ subscribe('net.client.socket', (message) => {
   socket.once('connect', () => {
     if (socket.localPort !== undefined && socket.localPort === socket.remotePort &&
       socket.localAddress === socket.remoteAddress) {
-      socket.destroy(Object.assign(new Error('connected to itself: nobody listens there'), { code: 'ECONNREFUSED' }));
+      socket.destroy(Object.assign(new Error('no listener: connected to itself'), { code: 'ECONNREFUSED' }));
     }
   });
 });

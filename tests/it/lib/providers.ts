@@ -188,7 +188,7 @@ export async function getCode(server: Server, provider: string, redirect_uri: st
     { provider, redirect_uri, state: 'a b&c', code_challenge: challengeOf(code_verifier) });
   const { searchParams: back } = await logInAt(url as string, name);
   if (back.get('state') !== 'a b&c') {
-    throw new Error(`another state has come back: ${back}`);
+    throw new Error(`the provider returned a different state: ${back}`);
   }
   return { provider, redirect_uri, code_verifier, code: back.get('code')!, iss: back.get('iss')! };
 }

@@ -233,7 +233,7 @@ export class Server {
     const report =
       /(AddressSanitizer|ThreadSanitizer|LeakSanitizer|runtime error:|[Aa]ssertion .*failed)[^]*/.exec(this.log());
     if (report) {
-      throw new Error(`the server's log holds a report:\n${report[0].slice(0, 6000)}`);
+      throw new Error(`the server log contains a failure report:\n${report[0].slice(0, 6000)}`);
     }
   }
 
@@ -249,12 +249,12 @@ export class Server {
       const end = await this.exited;
       clearTimeout(timer);
       if (end.code !== 0) {
-        throw new Error(`server ended with ${end.code ?? end.signal} on SIGTERM:\n${this.log()}`);
+        throw new Error(`server exited with ${end.code ?? end.signal} on SIGTERM:\n${this.log()}`);
       }
     } else {
       const end = await this.exited;
       if (end.signal !== 'SIGKILL' && end.code !== 0) {
-        throw new Error(`server ended by itself with ${end.code ?? end.signal}:\n${this.log()}`);
+        throw new Error(`server exited unexpectedly with ${end.code ?? end.signal}:\n${this.log()}`);
       }
     }
     this.checkLog();
@@ -301,7 +301,7 @@ export class Server {
       JSON.stringify({ user: id, password }));
     const text = await reply.text();
     if (reply.status !== 200) {
-      throw new Error(`login of ${id}: ${reply.status} ${text}`);
+      throw new Error(`could not log in as ${id}: ${reply.status} ${text}`);
     }
     const json = JSON.parse(text) as { access_token: string };
     assertAnswerDescribed('POST', '/v1/api/auth/login', reply.status, json);

@@ -114,7 +114,7 @@ function readSignatures(): Signature[] {
     ...[...duck].map(([, kind, name]) => ({ name, args: '?', over: /AGGREGATE|WINDOW/.test(kind) }))
   ];
   if (all.length < 200) {
-    throw new Error('the lists of functions are written in another way than this reads');
+    throw new Error('too few functions found; the format of func.def or duck_functions.def may have changed');
   }
   return all;
 }

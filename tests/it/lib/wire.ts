@@ -209,7 +209,7 @@ export class Wire {
 
   async startTls(): Promise<void> {
     this.send(sslRequest);
-    if (String(await this.bytes(1)) !== 'S') throw new Error('the server has no TLS');
+    if (String(await this.bytes(1)) !== 'S') throw new Error('the server does not support TLS');
     this.socket.removeAllListeners('data');
     this.socket = connectTls({ socket: this.socket, rejectUnauthorized: false });
     await once(this.socket, 'secureConnect');
@@ -243,7 +243,7 @@ export class Wire {
     this.send(message('p', Buffer.from(`${final},p=${proof.toString('base64')}`)));
     const signature = (await this.expect()).body.toString('utf8', 4);
     if (signature !== `v=${hmac(hmac(salted, 'Server Key'), exchange).toString('base64')}`) {
-      throw new Error('the server does not know the password');
+      throw new Error('invalid SCRAM server signature');
     }
   }
 

@@ -127,7 +127,7 @@ export async function registers(scene: Scene): Promise<Witness> {
         histories.forEach((calls, id) => calls.push({ start: now, end: now, found: last.get(id) ?? 0 }));
       }
       histories.forEach((calls, id) => assert.ok(isLinearizable(calls, 0),
-        `register ${id} has no order:\n${calls.map((call) => JSON.stringify(call)).join('\n')}`));
+        `register ${id} is not linearizable:\n${calls.map((call) => JSON.stringify(call)).join('\n')}`));
       const calls = histories.flat();
       return `${calls.length} calls to registers, ${calls.filter(({ end }) => end === Infinity).length} unanswered`;
     },
@@ -180,14 +180,14 @@ export async function ledger(scene: Scene): Promise<Witness> {
       }
       const there = new Set(ids);
       const wrong = [...outcomes].filter(([id, how]) => how !== 'unknown' && there.has(id) !== (how === 'written'));
-      assert.deepEqual(wrong, [], 'a row is there if it was acknowledged, and not if it was refused');
+      assert.deepEqual(wrong, [], 'acknowledged rows must exist, and rejected rows must not');
       for (const { ids: heard, complaints } of listeners) {
         await eventually(() => assert.ok(heard.length >= ids.length, `${heard.length} of ${ids.length}`), 30_000);
         const at = heard.findIndex((id, i) => id !== ids[i]);
-        assert.equal(at, -1, `a live query has ${heard.slice(at, at + 5)} for ${ids.slice(at, at + 5)}`);
+        assert.equal(at, -1, `live query: ${heard.slice(at, at + 5)}; expected ${ids.slice(at, at + 5)}`);
         assert.deepEqual(complaints, []);
       }
-      return `${ids.length} rows, each heard once and in order by ${listeners.length} live queries`;
+      return `${ids.length} rows, each received once and in order by ${listeners.length} live queries`;
     },
   };
 }
@@ -222,8 +222,8 @@ export async function transfers(scene: Scene): Promise<Witness> {
     steps: clients.flatMap((client, id) => [() => transfer(id), () => audit(client)]),
     async testify() {
       const moved = Number(await clients[0].value('SELECT SUM(amount) FROM default.shared_money'));
-      assert.ok(done <= moved && moved <= done + doubtful, `${moved} moved, by ${done} and maybe ${doubtful} more`);
-      return `${moved} transactions, ${doubtful} given up`;
+      assert.ok(done <= moved && moved <= done + doubtful, `${moved} moved; ${done} commits and ${doubtful} in doubt`);
+      return `${moved} transactions, ${doubtful} abandoned`;
     },
   };
 }

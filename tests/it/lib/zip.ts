@@ -4,11 +4,11 @@ import { crc32, inflateRawSync } from 'node:zlib';
 
 export function unzip(zip: Buffer): Map<string, Buffer> {
   const end = zip.lastIndexOf(Buffer.from('PK\x05\x06', 'latin1'));
-  assert.ok(end >= 0, 'the archive has an end');
+  assert.ok(end >= 0, 'the archive has no end-of-central-directory record');
   const files = new Map<string, Buffer>();
   let at = zip.readUInt32LE(end + 16);
   for (let left = zip.readUInt16LE(end + 10); left > 0; left--) {
-    assert.equal(zip.readUInt32LE(at), 0x02014b50, 'an entry of the directory');
+    assert.equal(zip.readUInt32LE(at), 0x02014b50, 'invalid central directory entry');
     const [method, crc, packed, size] =
       [zip.readUInt16LE(at + 10), zip.readUInt32LE(at + 16), zip.readUInt32LE(at + 20), zip.readUInt32LE(at + 24)];
     const [nameLength, extra, comment, local] =

@@ -20,23 +20,23 @@ static void policy(void **state) {
     p72[72] = 0;
     memset(p73, 'x', 73);
     p73[73] = 0;
-    check(&p, "", "Password is too short (minimum 8 characters)");
-    check(&p, "1234567", "Password is too short (minimum 8 characters)");
+    check(&p, "", "password is too short (minimum 8 characters)");
+    check(&p, "1234567", "password is too short (minimum 8 characters)");
     check(&p, "tr0ub4do", NULL);
     check(&p, p72, NULL);
-    check(&p, p73, "Password is too long (maximum 72 bytes)");
-    check(&p, "SCRAM-SHA-256$4096:c2FsdA==$a2V5:a2V5", "Password is hashed already");
-    check(&p, "password", "Password is too common");
-    check(&p, "PassWord", "Password is too common");
-    check(&p, "12345678", "Password is too common");
+    check(&p, p73, "password is too long (maximum 72 bytes)");
+    check(&p, "SCRAM-SHA-256$4096:c2FsdA==$a2V5:a2V5", "password is already hashed");
+    check(&p, "password", "password is too common");
+    check(&p, "PassWord", "password is too common");
+    check(&p, "12345678", "password is too common");
     check(&p, "SecureKey123!", NULL);
     assert_int_equal(kl_password_check(&p, kl_slice("abc\0defghi", 10), NULL), KL_E_INVALID_INPUT);
     p.max_len = 10;
-    check(&p, "elevenbytes", "Password is too long (maximum 10 bytes)");
+    check(&p, "elevenbytes", "password is too long (maximum 10 bytes)");
     p.max_len = 72;
     p.complexity = true;
-    const char *missing = "Password must contain an upper-case letter, a lower-case letter, a "
-                          "digit and a special character";
+    const char *missing =
+        "password must contain an uppercase letter, a lowercase letter, a digit and a special character";
     check(&p, "securekey123!", missing);
     check(&p, "SECUREKEY123!", missing);
     check(&p, "SecureKeyyyy!", missing);

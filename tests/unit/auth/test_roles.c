@@ -124,7 +124,7 @@ static void act_as(void **state) {
                                  "cannot target 'eve' with role Dba");
     (void)kl_auth_may_act_as(KL_S("svc"), KL_ROLE_SERVICE, KL_S("acme-%"), KL_S("eve"), KL_ROLE_USER, &err);
     assert_string_equal(
-        err.msg, "EXECUTE AS USER is not authorized: actor 'svc' acts for 'acme-%' only, not for 'eve'");
+        err.msg, "EXECUTE AS USER is not authorized: actor \"svc\" may act only for \"acme-%\", not for \"eve\"");
 }
 
 /* Checks which user names match the FOR pattern of a service account. Only % is a wildcard. */
@@ -147,7 +147,7 @@ static void acts_for(void **state) {
             snprintf(names, sizeof(names), "%s", in ? rows[i].users : rows[i].others);
             for (char *at, *name = strtok_r(names, " ", &at); name != NULL; name = strtok_r(NULL, " ", &at)) {
                 if (kl_acts_for_user(kl_slice_str(rows[i].acts_for), kl_slice_str(name)) != in) {
-                    fail_msg("'%s' is %samong '%s'", name, in ? "not " : "", rows[i].acts_for);
+                    fail_msg("'%s' does %smatch '%s'", name, in ? "not " : "", rows[i].acts_for);
                 }
             }
         }

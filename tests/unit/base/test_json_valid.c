@@ -21,7 +21,7 @@ static void test_valid(void **state) {
         "{\"a\" 1}", "{\"a\"::1}", "[1],"};
     for (size_t i = 0; i < KL_LEN(good); i++) {
         if (!kl_json_valid(kl_slice_str(good[i]))) {
-            fail_msg("refused %s", good[i]);
+            fail_msg("rejected %s", good[i]);
         }
     }
     for (size_t i = 0; i < KL_LEN(bad); i++) {
@@ -92,7 +92,7 @@ static void test_random(void **state) {
         kl_buf_init(&b, 0);
         put_value(&b, 0);
         if (!kl_json_valid(kl_buf_view(&b))) {
-            fail_msg("refused %.*s", KL_FMT(kl_buf_view(&b)));
+            fail_msg("rejected %.*s", KL_FMT(kl_buf_view(&b)));
         }
         for (int k = 0; k < 10; k++) { /* corrupt input may be valid or not, but must not cause a crash */
             b.data[seeded_below(b.len)] = (char)seeded_u64();

@@ -27,7 +27,7 @@ static void every_code_point_round_trips(void **state) {
             fail_msg("code point %x", code);
         }
         if (b.len > 1 && kl_utf8_char(kl_slice(b.data, b.len - 1), &back) != 1) {
-            fail_msg("cut code point %x", code);
+            fail_msg("truncated code point %x", code);
         }
     }
     kl_buf_clear(&b);

@@ -193,7 +193,7 @@ static void gives_up_in_the_end(void **state) {
     assert_int_equal(get(&got, NULL), KL_E_IO);
     assert_int_equal(server.n_requests, 3);
     assert_non_null(strstr(err.msg, "3 attempts failed"));
-    assert_non_null(strstr(err.msg, "cannot read 'a'"));
+    assert_non_null(strstr(err.msg, "cannot read \"a\""));
     kl_buf_deinit(&got);
 }
 
@@ -251,7 +251,7 @@ static void stops_at_the_limit_of_a_buffer(void **state) {
 }
 
 static enum kl_rc no_item(void *ctx, const struct kl_blob_item *item, struct kl_err *e) {
-    fail_msg("was shown '%s'", item->path);
+    fail_msg("unexpected listing item '%s'", item->path);
     return KL_OK;
 }
 

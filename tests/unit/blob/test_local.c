@@ -69,7 +69,7 @@ static void never_leaves_its_folder(void **state) {
     assert_int_equal(symlink(DIR_PATH "/outside", BASE "/folder"), 0);
     assert_int_equal(symlink(DIR_PATH "/outside/f", BASE "/file"), 0);
     assert_int_not_equal(kl_blob_get(store, "folder/f", NULL, &got, NULL, &err), KL_OK);
-    assert_non_null(strstr(err.hint, "symbolic links"));
+    assert_non_null(strstr(err.hint, "Symbolic links"));
     assert_int_not_equal(kl_blob_get(store, "file", NULL, &got, NULL, &err), KL_OK);
     assert_int_not_equal(put("folder/new", "x"), KL_OK);
     assert_int_not_equal(kl_blob_delete(store, "folder/f", NULL, &err), KL_OK);
@@ -246,18 +246,20 @@ static void refuses_texts(void **state) {
         const char *message;
     } cases[] = {{{.type = "floppy"}, "floppy"}, {{.type = "filesystem"}, "BASE_DIRECTORY"},
         {{.type = "filesystem", .base = "rel/ative"}, "absolute"},
-        {{.type = "filesystem", .base = "/tmp/../etc"}, "'..'"}, {{.type = "s3", .base = "logs"}, "access_key_id"},
+        {{.type = "filesystem", .base = "/tmp/../etc"}, "\"..\""}, {{.type = "s3", .base = "logs"}, "access_key_id"},
         {{.type = "s3", .credentials = S3_KEYS}, "BUCKET"},
         {{.type = "s3", .base = "a/../b", .credentials = S3_KEYS}, "bucket"},
-        {{.type = "s3", .base = "logs/../b", .credentials = S3_KEYS}, "folder"},
-        {{.type = "s3", .base = "logs/a//b", .credentials = S3_KEYS}, "folder"},
+        {{.type = "s3", .base = "logs/../b", .credentials = S3_KEYS}, "the path in the bucket"},
+        {{.type = "s3", .base = "logs/a//b", .credentials = S3_KEYS}, "the path in the bucket"},
         {{.type = "s3", .base = "logs", .credentials = "[]"}, "JSON object"},
         {{.type = "s3",
              .base = "logs",
              .credentials = "{\"access_key_id\":\"a\\r\\nX: y\",\"secret_access_key\":\"k\"}"},
             "special characters"},
-        {{.type = "s3", .base = "logs", .credentials = S3_KEYS, .config = "{\"regoin\":\"x\"}"}, "no \"regoin\""},
-        {{.type = "s3", .base = "logs", .credentials = S3_KEYS, .config = "{\"region\":1}"}, "must be a text"},
+        {{.type = "s3", .base = "logs", .credentials = S3_KEYS, .config = "{\"regoin\":\"x\"}"},
+            "unknown key \"regoin\""},
+        {{.type = "s3", .base = "logs", .credentials = S3_KEYS, .config = "{\"region\":1}"},
+            "must be a non-empty string"},
         {{.type = "s3",
              .base = "logs",
              .credentials = S3_KEYS,

@@ -220,7 +220,7 @@ static void misses_what_is_not_there(void **state) {
     uint64_t size;
     assert_int_equal(kl_blob_get(store, at("no/such"), NULL, &got, NULL, &err), KL_E_NOT_FOUND);
     assert_non_null(strstr(err.msg, "no/such"));
-    assert_non_null(strstr(err.msg, "'test'"));
+    assert_non_null(strstr(err.msg, "\"test\""));
     assert_int_equal(kl_blob_size(store, at("no/such"), &size, NULL, &err), KL_E_NOT_FOUND);
     assert_int_equal(kl_blob_get_file(store, at("no/such"), NULL, DIR_PATH "/none", NULL, &err), KL_E_NOT_FOUND);
     assert_false(kl_path_exists(DIR_PATH "/none"));

@@ -221,7 +221,7 @@ static void create_refusals(void **state) {
     d = def;
     d.n_cols = 9;
     assert_int_equal(make(d), KL_E_INVALID_SQL);
-    assert_err("A PRIMARY KEY may have at most 8 columns");
+    assert_err("a PRIMARY KEY can have at most 8 columns");
     struct kl_column_def twice[] = {col("a", KL_TYPE(INT), 0), col("A", KL_TYPE(INT), 0)};
     d = def;
     d.cols = twice;
@@ -233,7 +233,7 @@ static void create_refusals(void **state) {
     d.cols = json;
     d.n_cols = 1;
     assert_int_equal(make(d), KL_E_INVALID_SQL);
-    assert_err("Column 'a' of type JSON cannot be part of a PRIMARY KEY");
+    assert_err("column \"a\" of type JSON cannot be part of a PRIMARY KEY");
     struct kl_column_def bad[] = {col("a", KL_TYPE(INT), 0)};
     bad[0].def = (struct kl_default){.kind = KL_DEFAULT_LITERAL, .value = kl_val_i64(1LL << 40)};
     d = def;
@@ -270,7 +270,7 @@ static void alter_refusals(void **state) {
     } cases[] = {
         {alter_add("body", KL_TYPE(TEXT)), KL_E_EXISTS, "Column 'body' already exists"},
         {alter_add("_x", KL_TYPE(TEXT)), KL_E_INVALID_SQL, "Cannot add column '_x': reserved system column name"},
-        {alter_drop("id"), KL_E_EXEC, "Column 'id' is a PRIMARY KEY and cannot be dropped"},
+        {alter_drop("id"), KL_E_EXEC, "column \"id\" is a PRIMARY KEY and cannot be dropped"},
         {alter_drop("zz"), KL_E_NOT_FOUND, "Column 'zz' does not exist"},
         {alter_drop("_seq"), KL_E_INVALID_SQL, "Cannot drop column '_seq': system column cannot be modified"},
         {alter_rename("body", "id"), KL_E_EXISTS, "Column 'id' already exists"},
@@ -290,7 +290,7 @@ static void alter_refusals(void **state) {
     assert_int_equal(make_table_of(KL_TABLE_USER, "default", "single", one, 1, NULL), KL_OK);
     struct kl_alter last = alter_drop("only");
     assert_int_equal(alter("default", "single", &last, NULL), KL_E_EXEC);
-    assert_err("Column 'only' is the last column and cannot be dropped");
+    assert_err("column \"only\" is the last column and cannot be dropped");
     struct kl_alter same = alter_rename("body", "body");
     uint64_t before = kl_catalog_version(world.catalog);
     assert_int_equal(alter("default", "t", &same, &version), KL_OK);

@@ -115,8 +115,7 @@ static void newer_format(void **state) {
     kl_buf_puts(&rec, "whatever comes with format 2");
     put_raw(kl_slice(&key, 1), kl_buf_view(&rec));
     assert_int_equal(try_open(), KL_E_UNSUPPORTED);
-    assert_err("This data directory has format 2, made by a newer KalamDB; this version reads up "
-               "to 1. Start the newer version.");
+    assert_err("the data directory has format 2 and requires a newer KalamDB; this version reads formats up to 1");
     kl_buf_deinit(&rec);
 }
 

@@ -93,7 +93,7 @@ static void indexes_that_are_refused(void **state) {
     assert_err("Column 'nope' does not exist");
     assert_int_equal(index_on("y", "a", "a", false, &id), KL_E_INVALID_SQL);
     assert_int_equal(index_on("y", "j", NULL, false, &id), KL_E_INVALID_SQL);
-    assert_err("Column 'j' of type JSON cannot be indexed");
+    assert_err("column \"j\" of type JSON cannot be indexed");
     struct kl_column_def cols[] = {col("id", KL_TYPE(BIGINT), 1)};
     OK(make_table_of(KL_TABLE_STREAM, "app", "s", cols, 1, NULL));
     struct kl_slice on[] = {S("id")};
@@ -219,8 +219,8 @@ static void every_alter(void **state) {
         ALTER(.op = KL_ALTER_TYPE, .column = S("id"), .type = KL_TYPE(BIGINT), .null = KL_ALTER_NULL_YES), KL_E_EXEC);
     OK(index_on("x", "b", NULL, false, &id));
     assert_int_equal(ALTER(.op = KL_ALTER_TYPE, .column = S("b"), .type = KL_TYPE(TEXT)), KL_E_EXEC);
-    assert_err("Column 'b' is used by index 'x' and cannot change its type");
-    assert_string_equal(world.err.hint, "DROP INDEX app.x first");
+    assert_err("column \"b\" is used by index \"x\" and cannot change its type");
+    assert_string_equal(world.err.hint, "Run DROP INDEX app.x first.");
     OK(ALTER(.op = KL_ALTER_ADD_CHECK, .check = S("length(a) > 0 and \"a\" <> 'b'")));
     assert_int_equal(version, 8);
     assert_int_equal(ALTER(.op = KL_ALTER_TYPE, .column = S("a"), .type = KL_TYPE(INT)), KL_E_EXEC);
@@ -388,11 +388,13 @@ static void storages(void **state) {
     } bad[] = {{NULL, "{namespace}/{tableName}", "User table template: {userId} is required"},
         {"{namespace}", NULL, "Shared table template: {tableName} is required"},
         {"{tableName}/{namespace}/{userId}", NULL, "Shared table template: {userId} is not allowed"},
-        {"{tableName}/{namespace}/{tableName}", NULL, "Shared table template: {tableName} stands there twice"},
-        {"{tableName}/{namespace}/{what}", NULL, "Shared table template: unknown placeholder at '{what}'"},
+        {"{tableName}/{namespace}/{tableName}", NULL, "Shared table template: {tableName} appears more than once"},
+        {"{tableName}/{namespace}/{what}", NULL, "Shared table template: unknown placeholder at \"{what}\""},
         {"/{tableName}/{namespace}", NULL, "Shared table template: must be a relative path"},
-        {"../{tableName}/{namespace}", NULL, "Shared table template: must not contain '.', '..' or empty parts"},
-        {"{tableName}//{namespace}", NULL, "Shared table template: must not contain '.', '..' or empty parts"}};
+        {"../{tableName}/{namespace}", NULL,
+            "Shared table template: must not contain \".\", \"..\" or empty path components"},
+        {"{tableName}//{namespace}", NULL,
+            "Shared table template: must not contain \".\", \"..\" or empty path components"}};
     for (size_t i = 0; i < KL_LEN(bad); i++) {
         assert_int_equal(PUT(false, .id = "ab", .type = "filesystem", .shared_template = bad[i].shared,
                              .user_template = bad[i].user),

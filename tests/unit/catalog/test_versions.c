@@ -189,7 +189,7 @@ static void column_limit(void **state) {
     assert_int_equal(make_table_of(KL_TABLE_USER, "default", "t", cols, KL_ROW_MAX_COLS, NULL), KL_OK);
     struct kl_alter more = alter_add("more", KL_TYPE(TEXT));
     assert_int_equal(alter("default", "t", &more, NULL), KL_E_EXEC);
-    assert_err("A table may have at most 1024 columns");
+    assert_err("a table can have at most 1024 columns");
 }
 
 /* Checks that endless ALTER TABLE operations eventually fail with KL_E_TOO_LARGE, and that the table stays usable. */

@@ -267,7 +267,7 @@ static void test_wide_rows(void **state) {
         o.reader.delimiter = formats[i] == KL_COPY_CSV ? ',' : '\t';
         kl_copy_add_column(&o.names, KL_S("a"), KL_TYPE(TEXT), false);
         assert_int_equal(kl_copy_next(&o.reader, &row, &err), KL_OK);
-        assert_string_equal(row.fault, "it has more than 10000 values");
+        assert_string_equal(row.fault, "row has more than 10000 values");
         assert_int_equal(kl_copy_next(&o.reader, &row, &err), KL_OK);
         assert_null(row.fault);
         assert_true(kl_slice_eq_str(row.cells[0].text, "b"));

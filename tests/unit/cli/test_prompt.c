@@ -198,7 +198,7 @@ static void words_of_other_prompts(void **state) {
     expect("\\subscribe");
     expect("kalam> ");
     type("select\nexit\n"); /* inside a statement, "exit" is an ordinary identifier */
-    expect("Ctrl+C drops it, \\q leaves.");
+    expect("Press Ctrl+C to discard it, or type \\q to quit.");
     type(";\n");
     expect("select\\nexit");
     expect("kalam> ");
@@ -213,7 +213,7 @@ static void a_namespace_with_rows_is_not_dropped_unasked(void **state) {
     open_prompt();
     expect("kalam> ");
     type("drop namespace if exists full;\n");
-    expect("full has 2 tables with about 1234 rows of all users. Drop everything? [y/N]");
+    expect("Namespace full contains 2 tables with about 1234 rows across all users. Drop everything? [y/N]");
     type("\n");
     expect("Nothing was dropped.");
     expect("kalam> ");

@@ -173,8 +173,8 @@ static void live_options(void **state) {
     check_options("select a OPTIONS (rows = 1)", NULL, "rows");
     check_options("select a OPTIONS (last_rows = -1)", NULL, "last_rows");
     check_options("select a OPTIONS (last_rows = 99999999999999999999)", NULL, "last_rows");
-    check_options("select a OPTIONS (last_rows = 1", NULL, "closed");
-    check_options("select a OPTIONS (last_rows = 1) x", NULL, "follow");
+    check_options("select a OPTIONS (last_rows = 1", NULL, "missing \")\"");
+    check_options("select a OPTIONS (last_rows = 1) x", NULL, "unexpected text after");
     check_options("select a OPTIONS (last_rows = 1,)", NULL, "unknown");
 }
 

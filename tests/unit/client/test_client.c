@@ -248,7 +248,7 @@ static void waiting_ends(void **state) {
 static bool hang_up(int fd, const char *request, const char *body) { return false; }
 
 static bool stopping(int fd, const char *request, const char *body) {
-    fake_json(fd, 503, "{\"error\":\"OVERLOADED\",\"message\":\"The server is stopping\"}");
+    fake_json(fd, 503, "{\"error\":\"OVERLOADED\",\"message\":\"the server is shutting down\"}");
     return true;
 }
 

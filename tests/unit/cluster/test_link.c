@@ -51,11 +51,11 @@ static void both_ends_learn_which_key_counts_or_what_differs(void **state) {
     assert_int_equal(greet(&one, &rotated, &a, &b), KL_OK);
     assert_int_equal(greet(&rotated, &one, &a, &b), KL_OK);
     assert_int_equal(greet(&one, &other_secret, &a, &b), KL_E_PERMISSION_DENIED);
-    assert_non_null(strstr(a.msg, "another secret"));
-    assert_non_null(strstr(b.msg, "another secret"));
+    assert_non_null(strstr(a.msg, "different secret"));
+    assert_non_null(strstr(b.msg, "different secret"));
     assert_int_equal(greet(&other_cluster, &rotated, &a, &b), KL_E_PERMISSION_DENIED);
-    assert_non_null(strstr(a.msg, "another cluster.cluster_id"));
-    assert_non_null(strstr(b.msg, "another cluster.cluster_id"));
+    assert_non_null(strstr(a.msg, "different cluster.cluster_id"));
+    assert_non_null(strstr(b.msg, "different cluster.cluster_id"));
     assert_memory_not_equal(one.list[0].bytes, other_cluster.list[0].bytes, KL__KEY_BYTES);
 }
 
@@ -415,9 +415,9 @@ static void who_differs_is_refused_and_both_say_why(void **state) {
     static const struct {
         const char *cluster, *secret, *refusal, *at_a, *at_b;
     } cases[] = {
-        {"prod", "other", NULL, "another secret", "another secret"},
-        {"test", "secret", NULL, "another cluster.cluster_id", NULL},
-        {"prod", "secret", "founded anew", "it refuses: founded anew", "founded anew"},
+        {"prod", "other", NULL, "different secret", "different secret"},
+        {"test", "secret", NULL, "different cluster.cluster_id", NULL},
+        {"prod", "secret", "test reason", "the peer rejected the connection: test reason", "test reason"},
     };
     for (size_t i = 0; i < KL_LEN(cases); i++) {
         struct member a, b;
@@ -505,7 +505,7 @@ static void a_certificate_replaces_no_secret(void **state) {
     start(&a, "prod", "secret", &b);
     pthread_join(i.thread, NULL);
     assert_false(i.was_trusted);
-    WAIT_FOR(strstr(state_of(&a, &b).problem, "does not have the secret"));
+    WAIT_FOR(strstr(state_of(&a, &b).problem, "did not authenticate with the cluster secret"));
     stop(&a);
     close(i.fd);
 }
@@ -518,7 +518,7 @@ static void a_cut_connection_is_made_again(void **state) {
     votes_pass_both_ways(&a, &b);
     kl_fault_set("cluster.link.cut:1");
     on_loop(&a, send_vote, &b);
-    WAIT_FOR(strstr(state_of(&b, &a).problem, "was cut") || b.votes > 1);
+    WAIT_FOR(strstr(state_of(&b, &a).problem, "fault point cluster.link.cut") || b.votes > 1);
     kl_fault_set(NULL);
     votes_pass_both_ways(&a, &b);
     stop(&a);

@@ -644,7 +644,7 @@ static void who_is_away_holds_the_log_within_a_limit_and_gets_a_checkpoint(void 
 static enum kl_rc open_served(void *ctx, const char *rest, int *ret_fd, struct kl_err *err) {
     kl_autofree char *path = kl_xprintf("%s/%s", ((struct engine *)ctx)->folder, rest);
     *ret_fd = open(path, O_RDONLY | O_CLOEXEC);
-    return *ret_fd >= 0 ? KL_OK : kl_fail(err, KL_E_FILE_NOT_FOUND, "there is no %s", rest);
+    return *ret_fd >= 0 ? KL_OK : kl_fail(err, KL_E_FILE_NOT_FOUND, "file %s not found", rest);
 }
 
 static enum kl_rc answer_backwards(
@@ -697,7 +697,7 @@ static void files_and_questions_pass_between_members(void **state) {
     assert_int_equal(fetch(b, a, "large", NULL, &err), KL_OK);
     assert_int_equal(fetch(b, a, "empty", NULL, &err), KL_OK);
     assert_int_equal(fetch(b, a, "none", NULL, &err), KL_E_FILE_NOT_FOUND);
-    assert_string_equal(err.msg, "there is no none");
+    assert_string_equal(err.msg, "file none not found");
     assert_int_equal(fetch(a, b, "large", NULL, &err), KL_E_NOT_FOUND); /* node b has not registered a handler */
 
     struct kl_until until = soon();

@@ -54,12 +54,12 @@ static void with_one_away_the_others_must_stay(void **state) {
     s.members[1].silent_ms = 1500; /* the node is still connected but not responding, as if it were hung */
     s.members[1].report.applied_index = 20000;
     assert_is(&s, 1, "offline", 30000, 40);
-    assert_keeps(&s, 0, "server 2 does not answer: without this one too, nobody can write");
+    assert_keeps(&s, 0, "node 2 is not responding: stopping this node too would leave no quorum");
     assert_keeps(&s, 1, "");
     s.members[2].silent_ms = 700;
     assert_int_equal(kl_cluster_quorum_silence_ms(&s), 700);
     s.leader = 0;
-    assert_keeps(&s, 0, "the cluster has no leader: wait until it has one");
+    assert_keeps(&s, 0, "the cluster has no leader: wait until one is elected");
 }
 
 /* Checks that a node that is catching up or is not yet a voter does not count toward the quorum. */
@@ -70,7 +70,7 @@ static void one_that_catches_up_does_not_count_yet(void **state) {
     assert_keeps(&s, 2, "");
     s.members[1].report.lag_entries = 20000;
     assert_is(&s, 1, "catching_up", 20000, 60);
-    assert_keeps(&s, 2, "server 2 is still catching up: without this one too, nobody can write");
+    assert_keeps(&s, 2, "node 2 is still catching up: stopping this node too would leave no quorum");
     s.members[1].report.lag_entries = 0;
     s.members[1].report.fill_percent = 7;
     assert_is(&s, 1, "catching_up", 0, 7);
@@ -78,16 +78,17 @@ static void one_that_catches_up_does_not_count_yet(void **state) {
     s.members[1].votes = false;
     assert_is(&s, 1, "joining", 0, -1);
     assert_keeps(&s, 1, "");
-    assert_keeps(&s, 0, "without it nobody can write: three servers can go on without one");
+    assert_keeps(
+        &s, 0, "stopping this node would leave no quorum: a cluster needs three voters to tolerate the loss of one");
 }
 
 static void files_of_one_copy_keep_a_server_running(void **state) {
     struct kl_cluster_state s = well();
     s.members[0].report.files_missing = 12;
-    assert_keeps(&s, 2, "server 1 still lacks 12 files, which may be here alone");
+    assert_keeps(&s, 2, "node 1 is still missing 12 files that may exist only on this node");
     assert_keeps(&s, 0, "");
     s.members[0].report.files_missing = -1;
-    assert_keeps(&s, 2, "server 1 has just started, and does not know yet which files it lacks");
+    assert_keeps(&s, 2, "node 1 has just started and has not yet checked for missing files");
 }
 
 static void a_member_never_heard_is_unknown(void **state) {

@@ -273,7 +273,7 @@ static inline void check_rows(
             encode(r, at, &want);
             assert_int_equal(seq, r->rows[at].head.seq);
             if (!kl_slice_eq(row, kl_buf_view(&want))) {
-                fail_msg("row %zu of group %zu is another one", i, g);
+                fail_msg("row %zu of group %zu differs from the row written", i, g);
             }
         }
         assert_int_equal(r->rows[at - 1].head.seq, s->group_ends[g]);

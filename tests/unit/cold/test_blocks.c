@@ -115,7 +115,7 @@ static const char *read_one(struct reader *r, size_t group, struct kl_buf *want)
     struct kl_block *b = kl_cold_cached(r->cold, r->segment, group);
     struct kl_err err = {0};
     if (!b && kl_cold_block(r->cold, r->table, r->segment, r->file, group, &b, &err) != KL_OK) {
-        return "a block cannot be read";
+        return "cannot read a block";
     }
     size_t i = kl_block_rows(b) / 2, at = group * KL_COLD_GROUP_ROWS + i;
     int64_t seq;
@@ -124,7 +124,7 @@ static const char *read_one(struct reader *r, size_t group, struct kl_buf *want)
     kl_row_encode(r->table->layout, &r->rows->rows[at].head, r->rows->rows[at].vals, want, NULL);
     bool same = kl_slice_eq(row, kl_buf_view(want));
     kl_block_release(b);
-    return same ? NULL : "a row is another one";
+    return same ? NULL : "a row differs from the row written";
 }
 
 static void *read_many(void *p) {

@@ -135,22 +135,22 @@ static void damage(void **state) {
     make();
     overwrite(TARGET "/data/000001", 700000, "!");
     OK(kl_backup_open(&rules, TARGET, &b, &err));
-    FAILS(kl_backup_verify(b, 1, NULL, &err), KL_E_CORRUPT, "data/000001 is not what was written");
-    FAILS(read_all(b, 1, &n), KL_E_CORRUPT, "is not what was written");
+    FAILS(kl_backup_verify(b, 1, NULL, &err), KL_E_CORRUPT, "data/000001 has the wrong checksum");
+    FAILS(read_all(b, 1, &n), KL_E_CORRUPT, "has changed since it was written");
     overwrite(TARGET "/data/000002", 0, "\xff\xff\xff\xff");
-    FAILS(read_all(b, 2, &n), KL_E_CORRUPT, "is not what was written");
+    FAILS(read_all(b, 2, &n), KL_E_CORRUPT, "has changed since it was written");
     assert_int_equal(truncate(TARGET "/data/000001", 1000), 0);
-    FAILS(kl_backup_verify(b, 1, NULL, &err), KL_E_CORRUPT, "another size");
-    FAILS(read_all(b, 1, &n), KL_E_CORRUPT, "is not what was written");
+    FAILS(kl_backup_verify(b, 1, NULL, &err), KL_E_CORRUPT, "has the wrong size");
+    FAILS(read_all(b, 1, &n), KL_E_CORRUPT, "has changed since it was written");
     unlink(TARGET "/data/000001");
     FAILS(kl_backup_verify(b, 1, NULL, &err), KL_E_CORRUPT, "data/000001 is missing");
-    FAILS(kl_backup_verify(b, 0, NULL, &err), KL_E_CORRUPT, "its list has no file 0");
-    FAILS(read_all(b, 3, &n), KL_E_CORRUPT, "its list has no file 3");
+    FAILS(kl_backup_verify(b, 0, NULL, &err), KL_E_CORRUPT, "its manifest has no file 0");
+    FAILS(read_all(b, 3, &n), KL_E_CORRUPT, "its manifest has no file 3");
     kl_backup_close(b);
     overwrite(TARGET "/backup.json", 30, "9");
-    FAILS(kl_backup_open(&rules, TARGET, &b, &err), KL_E_CORRUPT, "backup.json is not as it was");
+    FAILS(kl_backup_open(&rules, TARGET, &b, &err), KL_E_CORRUPT, "backup.json has changed since it was written");
     assert_int_equal(truncate(TARGET "/backup.json", 3), 0);
-    FAILS(kl_backup_open(&rules, TARGET, &b, &err), KL_E_CORRUPT, "backup.json is not as it was");
+    FAILS(kl_backup_open(&rules, TARGET, &b, &err), KL_E_CORRUPT, "backup.json has changed since it was written");
 }
 
 /* Checks that a symbolic link or FIFO in place of a backup file is rejected, even if the file was replaced after
@@ -163,11 +163,11 @@ static void no_plain_file(void **state) {
     OK(kl_backup_verify(b, 1, NULL, &err));
     assert_int_equal(rename(TARGET "/data/000001", TARGET "/data/moved"), 0);
     assert_int_equal(symlink("moved", TARGET "/data/000001"), 0);
-    FAILS(kl_backup_verify(b, 1, NULL, &err), KL_E_CORRUPT, "damaged");
-    FAILS(kl_backup_open_file(b, 1, &fd, &err), KL_E_CORRUPT, "damaged");
+    FAILS(kl_backup_verify(b, 1, NULL, &err), KL_E_CORRUPT, "is corrupt");
+    FAILS(kl_backup_open_file(b, 1, &fd, &err), KL_E_CORRUPT, "is corrupt");
     assert_int_equal(unlink(TARGET "/data/000001"), 0);
     assert_int_equal(mkfifo(TARGET "/data/000001", 0600), 0);
-    FAILS(kl_backup_verify(b, 1, NULL, &err), KL_E_CORRUPT, "damaged");
+    FAILS(kl_backup_verify(b, 1, NULL, &err), KL_E_CORRUPT, "is corrupt");
     kl_backup_close(b);
     assert_int_equal(unlink(TARGET "/backup.json"), 0);
     assert_int_equal(mkfifo(TARGET "/backup.json", 0600), 0);
@@ -180,7 +180,7 @@ static void whole_or_none(void **state) {
     OK(kl_backup_create(&rules, TARGET, &b, &err));
     put_records(b, 3);
     FAILS(kl_backup_open(&rules, TARGET, &second, &err), KL_E_NOT_FOUND, "not complete");
-    FAILS(kl_backup_create(&rules, TARGET, &second, &err), KL_E_EXISTS, "Another backup");
+    FAILS(kl_backup_create(&rules, TARGET, &second, &err), KL_E_EXISTS, "another backup");
     kl_backup_close(b);
     assert_int_equal(rmdir(TARGET), 0);
 
@@ -205,8 +205,8 @@ static void paths(void **state) {
     assert_string_equal(path, "/x/..y/z..");
     OK(kl_backup_path(&rules, KL_S("/"), path, &err));
     assert_string_equal(path, "/");
-    FAILS(kl_backup_path(&rules, KL_S("/a/../b"), path, &err), KL_E_INVALID_INPUT, "'..'");
-    FAILS(kl_backup_path(&rules, KL_S(".."), path, &err), KL_E_INVALID_INPUT, "'..'");
+    FAILS(kl_backup_path(&rules, KL_S("/a/../b"), path, &err), KL_E_INVALID_INPUT, "\"..\"");
+    FAILS(kl_backup_path(&rules, KL_S(".."), path, &err), KL_E_INVALID_INPUT, "\"..\"");
     FAILS(kl_backup_path(&rules, KL_S("a\0b"), path, &err), KL_E_INVALID_INPUT, "NUL");
     FAILS(kl_backup_path(&rules, KL_S("a\nb"), path, &err), KL_E_INVALID_INPUT, "control");
     FAILS(kl_backup_path(&rules, KL_SLICE_NONE, path, &err), KL_E_INVALID_INPUT, "empty");
@@ -221,9 +221,9 @@ static void paths(void **state) {
     FAILS(kl_backup_may_create(&rules, DIR_PATH "/link/a", &err), KL_E_INVALID_INPUT, "symbolic");
     FAILS(kl_backup_create(&rules, DIR_PATH "/link", &b, &err), KL_E_INVALID_INPUT, "symbolic");
     FAILS(kl_backup_open(&rules, DIR_PATH "/link", &b, &err), KL_E_INVALID_INPUT, "symbolic");
-    FAILS(kl_backup_open(&rules, DIR_PATH "/none/there", &b, &err), KL_E_NOT_FOUND, "no folder");
+    FAILS(kl_backup_open(&rules, DIR_PATH "/none/there", &b, &err), KL_E_NOT_FOUND, "/none/there does not exist");
     FAILS(kl_backup_open(&rules, CLOSED, &b, &err), KL_E_INVALID_INPUT, "in or below");
-    FAILS(kl_backup_open(&rules, DIR_PATH, &b, &err), KL_E_NOT_FOUND, "There is no backup in");
+    FAILS(kl_backup_open(&rules, DIR_PATH, &b, &err), KL_E_NOT_FOUND, "there is no backup in");
 }
 
 /* Checks that the base directory is allowed even inside a forbidden directory. For example, a server that runs in

@@ -172,7 +172,7 @@ static void who_is_dropped_leaves_its_backups(void **state) {
     expect("status, last_success_at", "active|2026-01-31 12:00:00\n");
     assert_non_null(strstr(run("CREATE BACKUP SCHEDULE nightly TO 'x' EVERY '1 day'"), "already exists"));
     assert_non_null(strstr(run("CREATE BACKUP SCHEDULE IF NOT EXISTS nightly TO 'x' EVERY '1 day'"), "skipped"));
-    assert_non_null(strstr(run("DROP BACKUP SCHEDULE nightly"), "its backups stay"));
+    assert_non_null(strstr(run("DROP BACKUP SCHEDULE nightly"), "its backups are kept"));
     assert_non_null(strstr(run("DROP BACKUP SCHEDULE IF EXISTS nightly"), "skipped"));
     assert_non_null(strstr(run("DROP BACKUP SCHEDULE nightly"), "does not exist"));
     assert_string_equal(folders(), "nightly-2026-01-31T12-00-00Z ");
@@ -195,9 +195,9 @@ static void a_damaged_one_is_alone(void **state) {
     kl_batch_free(batch);
     WAIT_FOR((kl__timer_hurry(h.engine, kl__schedules_look), strcmp(folders(), "nightly-2026-01-31T12-00-00Z ") == 0));
     assert_string_equal(
-        run("SELECT name, every, status FROM system.backup_schedules WHERE last_error LIKE '%damaged%'"),
+        run("SELECT name, every, status FROM system.backup_schedules WHERE last_error LIKE '%corrupt%'"),
         "a|00:00:00|paused\n");
-    assert_non_null(strstr(run("ALTER BACKUP SCHEDULE a RESUME"), "backup schedule 'a' is damaged"));
+    assert_non_null(strstr(run("ALTER BACKUP SCHEDULE a RESUME"), "backup schedule \"a\" is corrupt"));
     assert_non_null(strstr(run("DROP BACKUP SCHEDULE a"), "dropped"));
     expect("status, last_success_at", "active|2026-01-31 12:00:00\n");
 }

@@ -101,7 +101,7 @@ static void insert(struct partition *p, struct partition *q) {
     }
     h_exec(&H, p->user, KL_ROLE_USER, sql, &A);
     if (A.rc != (taken ? KL_E_CONSTRAINT : KL_OK)) {
-        fail_msg("%.200s\n  answered %d (%s), a key was %s", sql, A.rc, A.err, taken ? "taken" : "free");
+        fail_msg("%.200s\n  returned %d (%s), but the keys were %s", sql, A.rc, A.err, taken ? "duplicates" : "new");
     }
     if (!taken && kind != 1) {
         *p = after_p;

@@ -58,7 +58,7 @@ static void remove_row(const struct kl_change *c) {
             return;
         }
     }
-    fail_msg("a change names a version that nobody was told of");
+    fail_msg("a change refers to a row version that the listener never received");
 }
 
 /* Listener callback: applies committed changes to the replica, and asserts that _seq increases within each shard. */

@@ -59,7 +59,7 @@ static void rows_decide(void **state) {
     bad("ALTER TABLE a.t ALTER COLUMN n SET NOT NULL", KL_E_CONSTRAINT, "contains NULL values");
     bad("ALTER TABLE a.t MODIFY COLUMN n INT", KL_E_CONSTRAINT, "a value of another user does not fit");
     assert_null(strstr(A.err, "7000000000"));
-    bad("ALTER TABLE a.t MODIFY COLUMN s INT", KL_E_CONSTRAINT, "cannot become INT");
+    bad("ALTER TABLE a.t MODIFY COLUMN s INT", KL_E_CONSTRAINT, "cannot be converted to INT");
     assert_null(strstr(A.err, "secret"));
     assert_null(strstr(A.hint, "secret"));
     ok("INSERT INTO a.t VALUES (1, 1, 'mine')", NULL);

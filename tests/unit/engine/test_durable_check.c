@@ -56,21 +56,21 @@ static void assert_found(const char *problems) {
 static void test_each_fault_is_named(void **state) {
     assert_found("");
     source.tail.appends++;
-    assert_found("source: an append is damaged or missing;");
+    assert_found("source: an append is corrupt or missing;");
     source.tail.appends--;
     source.tail.bytes++;
-    assert_found("source: an append is damaged or missing;");
+    assert_found("source: an append is corrupt or missing;");
     source.tail.bytes--;
     source.cost++;
-    assert_found("the usage: it is not that of the records;");
+    assert_found("usage: does not match the stream records;");
     source.cost--;
     source.forks++;
-    assert_found("the forks: their sources have another number of them;");
+    assert_found("forks: the number of forks does not match the counts in their sources;");
     source.forks--;
     fork_.source[0] = 'x';
-    assert_found("fork: its source is missing, or too short;");
+    assert_found("fork: its source is missing or too short;");
     fork_.depth = KL__DURABLE_DEPTH_MAX + 1;
-    assert_found("the list: a record of a durable stream is damaged or missing;");
+    assert_found("stream list: a record of a durable stream is corrupt or missing;");
 }
 
 static enum kl_rc fail_scope(void *ctx, const struct kl_scope *scope, struct kl_err *why) {

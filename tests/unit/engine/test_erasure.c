@@ -84,8 +84,8 @@ static void late_writes(void **state) {
     struct kl_batch *nowhere = kl_batch_new(h.store);
     kl__erasure_ask(h.engine, nowhere, KL_S("ann"), &x);
     kl_batch_free(nowhere);
-    assert_string_equal(run("ann", "INSERT INTO e.t VALUES (3)"), "User 'ann' was dropped");
-    assert_string_equal(run("ann", "DELETE FROM e.t WHERE id = 1"), "User 'ann' was dropped");
+    assert_string_equal(run("ann", "INSERT INTO e.t VALUES (3)"), "user \"ann\" was dropped");
+    assert_string_equal(run("ann", "DELETE FROM e.t WHERE id = 1"), "user \"ann\" was dropped");
     assert_string_equal(run("bob", "INSERT INTO e.t VALUES (3)"), "Inserted 1 row(s)\n");
 }
 

@@ -51,7 +51,7 @@ static enum kl_rc run_kind(struct kl_engine *e, struct kl__job *job, struct kl_e
     if (strcmp(what, "io") == 0 && failures-- > 0) {
         return kl_fail(err, KL_E_IO, "the disk is full");
     }
-    return strcmp(what, "fail") == 0 ? kl_fail(err, KL_E_INTERNAL, "no way") : KL_OK;
+    return strcmp(what, "fail") == 0 ? kl_fail(err, KL_E_INTERNAL, "test failure") : KL_OK;
 }
 
 static const struct kl__job_kind kind = {"test", "TE", 0, true, run_kind, NULL};
@@ -126,7 +126,7 @@ static void states(void **state) {
     assert_int_equal(submit("test", "nothing", "", id), KL_OK);
     expect(id, "skipped|at nothing|NULL|0|true\n");
     assert_int_equal(submit("test", "fail", "", id), KL_OK);
-    expect(id, "failed|NULL|no way|0|true\n");
+    expect(id, "failed|NULL|test failure|0|true\n");
     failures = 2;
     assert_int_equal(submit("test", "io", "", id), KL_OK);
     expect(id, "completed|at io|NULL|2|true\n");
@@ -203,13 +203,13 @@ static void restarts(void **state) {
     char done[KL__JOB_ID_BYTES], running[KL__JOB_ID_BYTES], queued[KL__JOB_ID_BYTES];
     (void)state;
     assert_int_equal(submit("test", "fail", "f", done), KL_OK);
-    expect(done, "failed|NULL|no way|0|true\n");
+    expect(done, "failed|NULL|test failure|0|true\n");
     assert_int_equal(submit("single", "wait", "r", running), KL_OK);
     assert_int_equal(submit("single", "wait", "q", queued), KL_OK);
     expect(running, "running|at wait (42 %)|NULL|0|false\n");
     h_close(&h);
     start();
-    assert_string_equal(show(done), "failed|NULL|no way|0|true\n");
+    assert_string_equal(show(done), "failed|NULL|test failure|0|true\n");
     assert_string_equal(sql("SELECT job_type, status, parameters, idempotency_key FROM system.jobs "
                             "ORDER BY created_at"),
         "test|failed|{\"a\":1}|f\nsingle|queued|{\"a\":1}|r\nsingle|queued|{\"a\":1}|q\n");
@@ -325,7 +325,8 @@ static void crashes(void **state) {
     h_close(&h);
     start();
     know_kinds();
-    expect(job.id, "failed|NULL|given up: the server ended 5 times in a row while it ran|0|true\n");
+    expect(
+        job.id, "failed|NULL|aborted because the server crashed 5 times in a row while the job was running|0|true\n");
     assert_int_equal(runs, 0);
 }
 
@@ -383,7 +384,7 @@ static void flush_many(void **state) {
     assert_string_equal(a.text + strlen(a.text) - 2, "]\n");
     assert_int_equal(strlen(a.text), strlen(all) - 3 + 60 * 17);
     assert_string_equal(sql("CREATE NAMESPACE e; STORAGE COMPACT ALL IN e"),
-        "Statement 2 failed: Namespace 'e' has no USER or SHARED tables");
+        "Statement 2 failed: namespace \"e\" has no USER or SHARED tables");
 }
 
 #define TEST(f) cmocka_unit_test_setup_teardown(f, setup, teardown)

@@ -149,7 +149,7 @@ static void a_seq_beyond_the_range_is_damage(void **state) {
         copy_edited(good, bad, set_seq, &(struct seq_edit){KL__BACKUP_ROW, impossible[i]});
         assert_int_equal(kl_engine_verify_backup(bad, &nobody, &err), KL_E_CORRUPT);
         snprintf(sql, sizeof(sql), "RESTORE DATABASE b FROM '%s'", bad);
-        if (strstr(outcome(sql), "failed|The backup is damaged") == NULL) {
+        if (strstr(outcome(sql), "failed|the backup is corrupt") == NULL) {
             fail_msg("%lld: %s", (long long)impossible[i], a.text);
         }
         root("INSERT INTO b.t VALUES (3)");

@@ -123,7 +123,7 @@ static void statistics_tell(void **state) {
         bool want = i >= KL_LEN(left_out);
         const char *condition = want ? matter[i - KL_LEN(left_out)] : left_out[i];
         if (!ask(&a, condition) || matters(&a, &s) != want) {
-            fail_msg("%s: %s", condition, want ? "left out" : "matters");
+            fail_msg("%s: %s", condition, want ? "skipped" : "scanned");
         }
         forget(&a);
     }
@@ -227,7 +227,7 @@ static void no_row_is_missed(void **state) {
             left_out += !matter;
             for (size_t i = 0; i < r.n && !matter; i++) {
                 if (passes(&a, &r, i, &bytes)) {
-                    fail_msg("left out, though row %zu passes: %s", i, text.data);
+                    fail_msg("segment was skipped although row %zu passes: %s", i, text.data);
                 }
             }
         }
@@ -237,7 +237,7 @@ static void no_row_is_missed(void **state) {
             alter_something(round / 500);
         }
     }
-    printf("%zu conditions, %zu segments left out\n", asked, left_out);
+    printf("%zu conditions, %zu segments skipped\n", n_conditions, left_out);
     assert_true(n_conditions > 1500 && left_out > n_conditions / 10);
     kl_table_unref(t);
     kl_buf_deinit(&bytes);

@@ -279,7 +279,7 @@ static void check_answers(struct state *s, const struct txn *t, int number) {
     }
     kl_buf_putc(&want, '\0');
     if (strcmp(want.data, t->answer) != 0) {
-        fail_msg("transaction %d answered\n%sand one after the other it would be\n%s", number, t->answer, want.data);
+        fail_msg("transaction %d returned\n%sbut serial execution returns\n%s", number, t->answer, want.data);
     }
     kl_buf_deinit(&want);
 }
@@ -370,7 +370,7 @@ static void run_with(unsigned writers, size_t bulk_ops, int most) {
         lost += clients[i].lost;
     }
     size_t committed = check_all(clients, n, a);
-    printf("%u writers: %zu committed, %zu lost\n", writers, committed, lost);
+    printf("%u writers: %zu committed, %zu conflicts\n", writers, committed, lost);
     assert_true(committed > (size_t)n);
     for (int i = 0; i < CLIENTS; i++) {
         for (struct txn *t = clients[i].txns, *next; t != NULL; t = next) {

@@ -129,7 +129,7 @@ static void meet(const char *text, const char *others, bool flushes, enum kl_rc 
         }
         enum kl_rc rc = commit(pool);
         if (rc != expect) {
-            fail_msg("%s, and %s%s: %s", text, others, pool ? ", seen in the pool" : "", kl_rc_name(rc));
+            fail_msg("%s, and %s%s: %s", text, others, pool ? ", validated in the query pool" : "", kl_rc_name(rc));
         }
         kl__workspace_free(ws);
     }
@@ -288,7 +288,7 @@ static void says_that_memory_is_short(void **state) {
     h_exec(&H, "root", KL_ROLE_SYSTEM, "BEGIN; INSERT INTO w.t SELECT n, n, n FROM generate_series(1, 100000) AS g(n)",
         &A);
     assert_int_equal(A.rc, KL_E_TOO_LARGE);
-    assert_non_null(strstr(A.err, "changes more than there is memory for"));
+    assert_non_null(strstr(A.err, "changes exceed the memory available for long writes"));
 }
 
 /* Checks that a transaction with DDL fails after a leadership change, because another leader may have assigned its new

@@ -27,7 +27,7 @@ static void references(void **state) {
     }
     for (size_t i = 0; i < KL_LEN(bad); i++) {
         if (kl_file_reference_id(kl_slice_str(bad[i]), &id)) {
-            fail_msg("taken for a reference: %s", bad[i]);
+            fail_msg("accepted an invalid reference: %s", bad[i]);
         }
     }
     struct kl_file f = {.id = 42, .sub = KL_S("f0001"), .name = KL_S("a\"b"), .mime = KL_S("text/plain"), .size = 3};

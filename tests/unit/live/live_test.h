@@ -29,7 +29,7 @@ static inline void world_open(const char *name, unsigned writers, const struct k
     W.live = kl_live_new(o);
     W.h.listener = kl_live_listener(W.live);
     if (h_open(&W.h, &err) != KL_OK) {
-        fail_msg("the engine does not start: %s", err.msg);
+        fail_msg("could not start the engine: %s", err.msg);
     }
     kl_live_attach(W.live, W.h.engine);
 }
@@ -236,7 +236,7 @@ static inline void expect(struct conn *c, const char *want) {
     char text[16384];
     struct kl_frame *f = take(c, 5000);
     if (f == NULL) {
-        fail_msg("nothing came instead of %s", want);
+        fail_msg("timed out waiting for %s", want);
     }
     scrub(kl_frame_json(f), text, sizeof(text));
     kl_frame_unref(f);
@@ -263,7 +263,7 @@ static inline void expect_with(struct conn *c, const char *part) {
             return;
         }
     }
-    fail_msg("no message with %s came", part);
+    fail_msg("received no message that contains %s", part);
 }
 
 #endif

@@ -249,7 +249,7 @@ static void errors(void **state) {
     conn_open(&c, "kim", U);
     subscribe(&c, " ", "SELECT * FROM app.t", true, -1, -1, -1);
     expect(&c, "{\"type\":\"error\",\"subscription_id\":\"invalid_subscription\",\"code\":"
-               "\"INVALID_SUBSCRIPTION_ID\",\"sqlstate\":\"08P01\",\"message\":\"Subscription id must not be blank\"}");
+               "\"INVALID_SUBSCRIPTION_ID\",\"sqlstate\":\"08P01\",\"message\":\"subscription id must not be blank\"}");
     subscribe(&c, "e", "SELECT * FROM app.nosuch", true, -1, -1, -1);
     expect_with(&c, "\"code\":\"NOT_FOUND\"");
     subscribe(&c, "e", "SELECT FROM WHERE", true, -1, -1, -1);
@@ -257,7 +257,7 @@ static void errors(void **state) {
     subscribe(&c, "e", "SELECT count(*) FROM app.t WHERE n < RANDOM()", true, -1, -1, -1);
     expect_with(&c, "\"code\":\"UNSUPPORTED\"");
     subscribe(&c, "e", "SELECT count(*) FROM app.t", true, -1, 5, -1);
-    expect_with(&c, "last_rows is for rows of one table");
+    expect_with(&c, "last_rows requires a query on one table");
     subscribe(&c, "e", "SELECT * FROM app.priv", true, -1, -1, -1);
     expect_with(&c, "\"code\":\"UNAUTHORIZED\"");
     subscribe(&c, "e", "SELECT * FROM system.users", true, -1, -1, -1);
@@ -358,7 +358,7 @@ static void ends(void **state) {
     }
     run("DROP TABLE app.gone");
     expect(&c, "{\"type\":\"error\",\"subscription_id\":\"star\",\"code\":\"NOT_FOUND\",\"sqlstate\":\"42P01\","
-               "\"message\":\"Table app.gone was dropped\"}");
+               "\"message\":\"table \\\"app.gone\\\" was dropped\"}");
     subscribe(&c, "victim", "SELECT * FROM app.t WHERE n = 4", true, -1, -1, -1);
     expect_with(&c, "initial_data_batch");
     char id[100];
@@ -620,8 +620,8 @@ static void many(void **state) {
         snprintf(sql, sizeof(sql), "INSERT INTO app.pub VALUES (%d, 'x')", 1000000 + i);
         run(sql);
     }
-    print_message(
-        "%.0f us an insert beside %d subscribers of other values\n", (double)(kl_clock_mono_ns() - t0) / 200e3, N - 1);
+    print_message("%.0f us per insert with %d subscribers whose filters do not match\n",
+        (double)(kl_clock_mono_ns() - t0) / 200e3, N - 1);
     kl_live_stats(W.live, &after);
     assert_int_equal(after.delivered - before.delivered, 200);
     expect_with(&conns[7], "\"id\":\"1000007\"");

@@ -459,7 +459,7 @@ static void run_world(size_t output, size_t kept, unsigned steps) {
     open_world(&o);
     play(unit_seed(), steps);
     kl_live_stats(W.live, &st);
-    print_message("%llu messages, %llu rows, %llu resumes, %llu resyncs, %llu times to catch-up\n",
+    print_message("%llu messages, %llu rows, %llu resumes, %llu resyncs, %llu fallbacks to catch-up\n",
         (unsigned long long)n_messages, (unsigned long long)n_in_batches, (unsigned long long)n_resumes,
         (unsigned long long)n_resyncs, (unsigned long long)st.dropped_to_catch_up);
     if (output > 0) {

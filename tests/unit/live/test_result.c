@@ -208,7 +208,7 @@ static void limits(void **state) {
     take(r, table("x 1;y 2"));
     kl_live__result_adopt(r);
     assert_int_equal(feed(r, table("a b;c d;e f;g h;i j;k l;m n;o p;q r;s t;u v;w x"), &err), KL_E_TOO_LARGE);
-    assert_non_null(strstr(err.msg, "may take 200 bytes: add a condition or a LIMIT"));
+    assert_non_null(strstr(err.msg, "exceeds the limit of 200 bytes; add a condition or a LIMIT"));
     /* the previous result is intact, and the next run is compared with it */
     assert_int_equal(kl_live__result_count(r), 2);
     take(r, table("x 1;y 3"));
@@ -473,7 +473,7 @@ static void cost(void **state) {
                 assert_int_equal(told, cases[i].expected_changes);
             }
             assert_true(best < 50 * best_take); /* guards against quadratic behavior */
-            print_message("%s, %s changes: %lld us to compare %d rows, %lld us to take them\n",
+            print_message("%s, %s changes: %lld us to compare %d rows, %lld us to store them\n",
                 k ? "no key" : "row key", cases[i].what, (long long)best / 1000, BIG, (long long)best_take / 1000);
         }
         print_message("%zu bytes\n", kl_live__result_bytes(r));

@@ -80,8 +80,8 @@ static void names_the_field_that_is_wrong(void **state) {
     static const char *const wrong[][2] = {{"{\"user\":\"u\"}", "\"password\" is missing"},
         {"{\"user\":\"u\",\"password\":null}", "\"password\" must be a string"},
         {"{\"user\":\"u\",\"password\":\"p\",\"root_password\":\"r\",\"more\":[1]}",
-            "\"more\" is no field of this request"},
-        {"{\"user\":\"u\",\"username\":\"v\",\"password\":\"p\"}", "\"user\" is given twice"}};
+            "\"more\" is not a field of this request"},
+        {"{\"user\":\"u\",\"username\":\"v\",\"password\":\"p\"}", "\"user\" is specified twice"}};
     struct kl_msg_setup_request m;
     for (size_t i = 0; i < KL_LEN(wrong); i++) {
         struct kl_err err = {0};

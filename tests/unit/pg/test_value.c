@@ -67,7 +67,7 @@ static void test_hostile_bytes_are_refused(void **state) {
         struct kl_val v;
         enum kl_rc rc = read_hex(bad[i].pg, bad[i].hex, &v);
         if (rc == KL_OK || strcmp(kl_err_sqlstate(&last_err, rc), bad[i].sqlstate) != 0) {
-            fail_msg("%s: %s", bad[i].hex, rc == KL_OK ? "taken" : last_err.msg);
+            fail_msg("%s: %s", bad[i].hex, rc == KL_OK ? "accepted" : last_err.msg);
         }
     }
 }

@@ -195,7 +195,7 @@ static void test_file_refused(void **state) {
     expect_error("[logging]\nlevel = 'loud'", NULL, "logging.level = loud", "one of error|warn|info|debug|trace");
     expect_error("[logging]\nlog_to_console = 'yes'", NULL, "must be a boolean", ":2");
     expect_error("[security.cors]\nallowed_origins = 'x'", NULL, "must be an array", "");
-    expect_error("[security.cors]\nallowed_origins = [1]", NULL, "an array holds strings", "line 2");
+    expect_error("[security.cors]\nallowed_origins = [1]", NULL, "expected a quoted string in the array", "line 2");
     expect_error("[auth]\njwt_expiry_hours = 1\n[authentication]\njwt_expiry_hours = 2", NULL,
         ":4: auth.jwt_expiry_hours", "line 2");
     expect_error("[server\nport = 1", NULL, "test_config.toml: line 1, column 8", "']'");
@@ -236,14 +236,14 @@ static void test_ignored(void **state) {
             "[user_management]\ncleanup_job_schedule = '0 2 * * *'\n[logging]\nformat = 'pretty'\n",
         env, &c);
     assert_true(warned(&c, "test_config.toml:1: transaction_timeout_secs has no effect"));
-    assert_true(warned(&c, "storage.rocksdb.sync_writes has no effect: storage.durability decides"));
+    assert_true(warned(&c, "storage.rocksdb.sync_writes has no effect: use storage.durability instead"));
     assert_true(warned(&c, "storage.rocksdb.cf_profiles.raft.write_buffer_size"));
     assert_true(warned(&c, "logging.targets.h2o.http"));
     assert_true(warned(&c, "oauth.providers.azure.tenant"));
     assert_true(warned(&c, "cluster.user_shards has no effect"));
     assert_true(warned(&c, "KALAMDB_PG_AUTH_TOKEN has no effect"));
-    assert_true(warned(&c, "KALAMDB_JWT_SECRT is no variable of this server; did you mean KALAMDB_JWT_SECRET?"));
-    assert_true(warned(&c, "pretty means compact"));
+    assert_true(warned(&c, "unknown environment variable KALAMDB_JWT_SECRT; did you mean KALAMDB_JWT_SECRET?"));
+    assert_true(warned(&c, "pretty is treated as compact"));
     assert_false(warned(&c, "KALAMDB_URL"));
     assert_int_equal(c.warnings.count, 10);
     assert_true(warned(&c, "user_management.cleanup_job_schedule has no effect"));
@@ -263,12 +263,13 @@ static void test_checks_together(void **state) {
     expect_error("[server]\npublic_origin = 'https://example.com/x'", NULL, "server.public_origin", "without a path");
     expect_error("[server]\nhost = ''", NULL, "server.host", "an address");
     expect_error("[server]\nhost = '127.0.0.1:80'", NULL, "server.host", "without port");
-    expect_error("[storage]\ndata_path = ''", NULL, "storage.data_path", "folder");
+    expect_error("[storage]\ndata_path = ''", NULL, "storage.data_path", "directory");
     expect_error(
         "[security.cors]\nallowed_origins = ['example.com']", NULL, "security.cors.allowed_origins", "scheme://");
-    expect_error("[security.cors]\nallow_credentials = true", NULL, "allow_credentials = true", "name the origins");
+    expect_error(
+        "[security.cors]\nallow_credentials = true", NULL, "allow_credentials = true", "requires an explicit list");
     expect_error("[security.cors]\nallow_credentials = true\nallowed_origins = ['*']", NULL, "allow_credentials",
-        "name the origins");
+        "requires an explicit list");
     expect_error("[security.cors]\nallowed_headers = ['X-A', 'b c']", NULL, "allowed_headers = b c", "header");
     static const char *const ranges[] = {
         "10.0.0.0/33", "10.0.0/8", "::1/129", "x", "1.2.3.4/", "1.2.3.4/-1", "1.2.3.4/+1", "1.2.3.4/8x"};
@@ -322,7 +323,7 @@ static void test_secret(void **state) {
     expect_error("server.public_origin = 'https://x.example'\nauth.jwt_secret = 'short'", NULL, "auth.jwt_secret",
         "public_origin");
     expect_error("server.public_origin = 'https://x.example'\nauth.jwt_previous_secret = 'short'", NULL,
-        "auth.jwt_previous_secret", "anybody could sign");
+        "auth.jwt_previous_secret", "anyone could sign");
     load_ok("server.public_origin = 'https://x.example'", NULL, &c);
     kl_config_deinit(&c);
 }
@@ -349,9 +350,9 @@ static void test_secret_file(void **state) {
     write_file(path, "  too-short-for-others \n", 24);
     expect_error(NULL, env, "auth.jwt_secret", "at least 32 bytes");
     write_file(path, "\n", 1);
-    expect_error(NULL, env, "auth.jwt_secret_file", "remove it, and one is made");
+    expect_error(NULL, env, "auth.jwt_secret_file", "remove the file to have one generated");
     unlink(path);
-    expect_error("auth.jwt_secret_file = '/nowhere/secret'", NULL, "/nowhere/secret", "cannot be made");
+    expect_error("auth.jwt_secret_file = '/nowhere/secret'", NULL, "/nowhere/secret", "cannot be created");
 }
 
 /* Checks that a server takes its own addresses from the peer list, which is the same on all servers, unless they are
@@ -402,7 +403,7 @@ static void test_secrets_stay_hidden(void **state) {
     assert_int_equal(chmod(FILE_PATH, 0644), 0);
     struct kl_config_source source = {.file = FILE_PATH};
     assert_int_equal(kl_config_load(&source, &c, &err), KL_OK);
-    assert_true(warned(&c, "every user can read it"));
+    assert_true(warned(&c, "is readable by all users"));
     kl_config_deinit(&c);
     load_ok("auth.jwt_secret = ''", NULL, &c);
     assert_int_equal(chmod(FILE_PATH, 0644), 0);
@@ -536,10 +537,10 @@ static void sample(struct kl_buf *b) {
     size_t count;
     const struct kl_config_key *keys = kl_config_keys(&count);
     struct kl_slice section = KL_S("");
-    kl_buf_puts(b, "# Every key of the server's configuration with its default. Copy it to "
-                   "./server.toml, or name it with --config,\n"
-                   "# and keep only what you change. The variable in a comment, when it is set and "
-                   "not empty, wins over the file.\n\n");
+    kl_buf_puts(b,
+        "# All server configuration keys with their defaults. Copy this file to ./server.toml, or pass it with\n"
+        "# --config, and keep only the keys that you change. An environment variable that is named in a\n"
+        "# comment overrides the file if it is set and not empty.\n\n");
     for (size_t i = 0; i < count; i++) {
         const char *dot = strrchr(keys[i].key, '.');
         struct kl_slice own = kl_slice(keys[i].key, dot != NULL ? (size_t)(dot - keys[i].key) : 0);

@@ -45,7 +45,7 @@ static void test_nobody_listens(void **state) {
     kl_server_notify("READY=1");
     setenv("NOTIFY_SOCKET", "relative", 1);
     kl_server_notify("READY=1");
-    setenv("NOTIFY_SOCKET", KL_TEST_TMP "/nobody", 1);
+    setenv("NOTIFY_SOCKET", KL_TEST_TMP "/missing", 1);
     kl_server_notify("READY=1");
 }
 

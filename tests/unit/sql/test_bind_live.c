@@ -32,7 +32,7 @@ static struct kl_plan *subscribe(const char *sql) {
 static struct kl_plan_live *rows(const char *sql) {
     struct kl_plan *p = subscribe(sql);
     if (!p->live) {
-        fail_msg("%s: runs as a whole", sql);
+        fail_msg("%s: is run again in full, not maintained row by row", sql);
     }
     assert_null(p->query);
     return p->live;
@@ -41,7 +41,7 @@ static struct kl_plan_live *rows(const char *sql) {
 static struct kl_plan *whole(const char *sql) {
     struct kl_plan *p = subscribe(sql);
     if (!p->query) {
-        fail_msg("%s: is kept up row by row", sql);
+        fail_msg("%s: is maintained row by row, not run again in full", sql);
     }
     assert_null(p->live);
     assert_true(p->query->kind == KL_PLAN_SELECT || p->query->kind == KL_PLAN_DUCK);
@@ -208,7 +208,7 @@ static void shapes_lose_nothing(void **state) {
         bool as_written = subscribe(sql)->live != NULL;
         snprintf(sql, sizeof(sql), "SELECT id FROM app.messages WHERE %s", conditions[i]);
         if (subscribe(sql)->live == NULL && as_written) {
-            fail_msg("only row by row as written: %s", conditions[i]);
+            fail_msg("maintained row by row only without fingerprinting: %s", conditions[i]);
         }
         n_rows += as_written;
     }
@@ -305,7 +305,7 @@ static void refused(void **state) {
         }
         for (size_t i = 0; i < KL_LEN(chances); i++) {
             snprintf(sql, sizeof(sql), forms[f], chances[i]);
-            live_fails(sql, KL_E_UNSUPPORTED, "another value each time");
+            live_fails(sql, KL_E_UNSUPPORTED, "a subscription cannot use volatile functions");
         }
     }
     rows("SELECT id FROM app.messages WHERE age(at, at) = interval '0' ORDER BY now()");
@@ -316,7 +316,7 @@ static void refused(void **state) {
     live_fails("SELECT * FROM generate_series(1, 3)", KL_E_UNSUPPORTED, "must read a table");
     live_fails("SELECT id FROM app.messages FOR UPDATE", KL_E_UNSUPPORTED, "FOR UPDATE");
     live_fails("SELECT id INTO x FROM app.messages", KL_E_UNSUPPORTED, "INTO");
-    live_fails("DELETE FROM app.messages WHERE true", KL_E_INVALID_SQL, "one SELECT");
+    live_fails("DELETE FROM app.messages WHERE true", KL_E_INVALID_SQL, "a single SELECT");
     live_fails("WITH d AS (DELETE FROM app.messages RETURNING id) SELECT * FROM d", KL_E_UNSUPPORTED, "data-changing");
     live_fails("SELECT id FROM app.messages; SELECT 1", KL_E_INVALID_SQL, "one statement");
     live_fails("", KL_E_INVALID_SQL, "one SELECT");

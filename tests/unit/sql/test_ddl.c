@@ -143,20 +143,20 @@ static void create_refusals(void **state) {
     BAD("(a INT) WITH (FLUSH_POLICY='rows:1000000')", "Row limit must be less than 1,000,000");
     BAD("(a INT) WITH (FLUSH_POLICY='interval:86400')", "Interval must be less than 86400 seconds (24 hours)");
     BAD("(a INT) WITH (FLUSH_POLICY='rows:0')", "FLUSH_POLICY must specify 'rows' or 'interval' > 0");
-    BAD("(a INT) WITH (FLUSH_POLICY='often')", "Invalid FLUSH_POLICY 'often'");
-    BAD("(a INT) WITH (FLUSH_POLICY='')", "Invalid FLUSH_POLICY ''");
+    BAD("(a INT) WITH (FLUSH_POLICY='often')", "invalid FLUSH_POLICY \"often\"");
+    BAD("(a INT) WITH (FLUSH_POLICY='')", "invalid FLUSH_POLICY \"\"");
     BAD("(a INT) FLUSH POLICY ROW_LIMIT 0", "FLUSH_POLICY must specify");
     BAD("(a INT) WITH (TYPE='STREAM', TTL_SECONDS=0)", "TTL_SECONDS must be a number from 1");
     BAD("(a INT) WITH (COMPRESSION='zstd')", "Unknown table option 'COMPRESSION'. Known options: TYPE, STORAGE_ID");
     BAD("(a INT) EPHEMERAL", "EPHEMERAL is only supported for STREAM tables");
-    BAD("(a INT) WITH (STORAGE_ID='a b')", "Invalid storage id");
+    BAD("(a INT) WITH (STORAGE_ID='a b')", "invalid storage id");
 #undef BAD
     FAILS("CREATE TABLE app.t (a INT) WITH (STORAGE_ID='s3')", KL_E_NOT_FOUND, "Storage 's3' does not exist");
-    FAILS("CREATE TABLE app.t (a INT DEFAULT nope())", KL_E_UNSUPPORTED, "DEFAULT of column 'a'");
-    FAILS("CREATE TABLE app.t (a INT DEFAULT NOW)", KL_E_INVALID_SQL, "DEFAULT of column 'a'");
-    FAILS("CREATE TABLE app.t (a INT DEFAULT 'x')", KL_E_TYPE, "DEFAULT of column 'a': invalid input syntax");
-    FAILS("CREATE TABLE app.t (a INT DEFAULT SNOWFLAKE_ID())", KL_E_TYPE, "needs a BIGINT");
-    FAILS("CREATE TABLE app.t (a INT DEFAULT SNOWFLAKE_ID())", KL_E_TYPE, "needs a BIGINT");
+    FAILS("CREATE TABLE app.t (a INT DEFAULT nope())", KL_E_UNSUPPORTED, "DEFAULT of column \"a\"");
+    FAILS("CREATE TABLE app.t (a INT DEFAULT NOW)", KL_E_INVALID_SQL, "DEFAULT of column \"a\"");
+    FAILS("CREATE TABLE app.t (a INT DEFAULT 'x')", KL_E_TYPE, "DEFAULT of column \"a\": invalid input syntax");
+    FAILS("CREATE TABLE app.t (a INT DEFAULT SNOWFLAKE_ID())", KL_E_TYPE, "requires a BIGINT");
+    FAILS("CREATE TABLE app.t (a INT DEFAULT SNOWFLAKE_ID())", KL_E_TYPE, "requires a BIGINT");
     FAILS("CREATE TABLE app.t (a INT DEFAULT 1 DEFAULT 2)", KL_E_INVALID_SQL, "multiple default values");
     FAILS("CREATE TABLE app.t (a INT DEFAULT 1 GENERATED ALWAYS AS IDENTITY)", KL_E_INVALID_SQL, "multiple default");
     FAILS("CREATE TABLE app.t (a INT NULL NOT NULL)", KL_E_INVALID_SQL, "conflicting NULL/NOT NULL");
@@ -210,7 +210,8 @@ static void alter(void **state) {
         "Cannot add column '_x': reserved system column name");
     FAILS("ALTER TABLE app.messages ADD COLUMN a INT FIRST", KL_E_UNSUPPORTED,
         "Column position modifiers (FIRST/AFTER) are not supported");
-    FAILS("ALTER TABLE app.messages ADD COLUMN a INT, ADD COLUMN b INT", KL_E_UNSUPPORTED, "takes one operation");
+    FAILS(
+        "ALTER TABLE app.messages ADD COLUMN a INT, ADD COLUMN b INT", KL_E_UNSUPPORTED, "accepts only one operation");
     FAILS("ALTER TABLE app.messages CREATE VECTOR INDEX content", KL_E_TYPE, "Column 'content' is not EMBEDDING");
     FAILS("ALTER TABLE app.nope ADD COLUMN a INT", KL_E_NOT_FOUND, "Table not found: app.nope");
     FAILS_AT("ALTER TABLE app.messages FOO", KL_E_INVALID_SQL, "syntax error at or near \"FOO\"", 26);
@@ -250,14 +251,14 @@ static void users(void **state) {
     u = plan("DROP USER IF EXISTS 'Alice' IMMEDIATELY")->user;
     assert_true(u->if_exists && u->immediately);
     assert_true(kl_slice_eq(u->id, KL_S("Alice")));
-    FAILS("CREATE USER x WITH PASSWORD 'p' ROLE king", KL_E_INVALID_SQL, "Unknown role 'king'");
+    FAILS("CREATE USER x WITH PASSWORD 'p' ROLE king", KL_E_INVALID_SQL, "unknown role \"king\"");
     FAILS("CREATE USER x WITH OAUTH '{' ROLE user", KL_E_INVALID_SQL, "OAUTH data must be JSON");
     u = plan("CREATE USER \"A\"\"b\" PASSWORD 'p'")->user;
     assert_true(kl_slice_eq(u->id, KL_S("A\"b")) && u->set_password);
     u = plan("ALTER USER Bob WITH PASSWORD 'p'")->user;
     assert_true(u->set_password && kl_slice_eq(u->id, KL_S("Bob")));
     assert_true(plan("ALTER USER x PASSWORD 'p'")->user->set_password);
-    FAILS("ALTER USER x OLD PASSWORD 'p'", KL_E_INVALID_SQL, "goes with a new");
+    FAILS("ALTER USER x OLD PASSWORD 'p'", KL_E_INVALID_SQL, "OLD PASSWORD requires a new");
     FAILS("DROP USER CURRENT_USER", KL_E_INVALID_SQL, "CURRENT_USER");
     FAILS("CREATE USER '' WITH INTERNAL", KL_E_INVALID_INPUT, "");
     db_as("d", KL_ROLE_DBA);
@@ -366,7 +367,7 @@ static void backups(void **state) {
     assert_true(kl_slice_eq(p->text, KL_S("/x")) && kl_slice_eq(p->name, KL_S("gone")));
     assert_int_equal(plan("RESTORE DATABASE FROM '/x'")->name.len, 0);
     FAILS("BACKUP DATABASE gone TO '/x'", KL_E_NOT_FOUND, "Namespace 'gone' does not exist");
-    FAILS("BACKUP DATABASE system TO '/x'", KL_E_EXEC, "is the system's");
+    FAILS("BACKUP DATABASE system TO '/x'", KL_E_EXEC, "cannot back up or restore system namespace");
     FAILS("BACKUP DATABASE TO x", KL_E_INVALID_SQL, "syntax error");
     FAILS("BACKUP TO 'x'", KL_E_INVALID_SQL, "syntax error");
     FAILS("RESTORE DATABASE app 'x'", KL_E_INVALID_SQL, "syntax error");
@@ -386,7 +387,7 @@ static void unavailable(void **state) {
     }
     FAILS("CREATE FUNCTION f() RETURNS int AS 'x' LANGUAGE sql", KL_E_UNSUPPORTED, "CREATE FUNCTION is not");
     FAILS("LISTEN x", KL_E_UNSUPPORTED, "LISTEN is not");
-    FAILS("COPY t FROM '/etc/passwd'", KL_E_UNSUPPORTED, "FROM STDIN or a STORAGE");
+    FAILS("COPY t FROM '/etc/passwd'", KL_E_UNSUPPORTED, "FROM STDIN or FROM STORAGE");
     FAILS("COPY t TO '/etc/passwd'", KL_E_NOT_FOUND, "");
     FAILS_AT("SELEC 1", KL_E_INVALID_SQL, "syntax error at or near \"SELEC\"", 1);
     FAILS_AT("SELECT '\xc3\xa4', FROM x", KL_E_INVALID_SQL, "syntax error at or near \"FROM\"", 14);

@@ -219,8 +219,8 @@ static void trees_agree_with_the_model(void **state) {
         if (!same || (got == VALUE && value != m.v)) {
             struct kl_buf text = {0};
             kl_expr_print(e, &text);
-            fail_msg("seed %llu round %d: %.*s gives %d %lld, should %d %lld (%s)", (unsigned long long)seed, round,
-                (int)text.len, text.data, got, (long long)value, m.out, (long long)m.v, err.msg);
+            fail_msg("seed %llu round %d: %.*s returned %d %lld, expected %d %lld (%s)", (unsigned long long)seed,
+                round, (int)text.len, text.data, got, (long long)value, m.out, (long long)m.v, err.msg);
         }
         kl_arena_reset(&arena);
     }
@@ -345,7 +345,7 @@ static void quotients_are_rounded_once(void **state) {
         q += rem * 2 >= d;
         __int128 want = (a.v < 0) != (b.v < 0) ? -(__int128)q : (__int128)q;
         if (kl_val_dec(&v) != want) {
-            fail_msg("seed %llu: a quotient is off", (unsigned long long)seed);
+            fail_msg("seed %llu: incorrect quotient", (unsigned long long)seed);
         }
     }
 }

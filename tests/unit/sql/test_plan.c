@@ -301,7 +301,7 @@ static void one_meaning(void **state) {
         kl_buf_u8(&expr, 0);
         enum kl_rc plain = db_run(expr.data);
         if (rc != plain || strcmp(rows, rc == KL_OK ? db_rows() : "") != 0) {
-            fail_msg("%s\nby shape: %s %s\nas written: %s %s", sql.data, kl_rc_name(rc), rows, kl_rc_name(plain),
+            fail_msg("%s\nby fingerprint: %s %s\nas written: %s %s", sql.data, kl_rc_name(rc), rows, kl_rc_name(plain),
                 plain == KL_OK ? db_rows() : db.err.msg);
         }
         succeeded += rc == KL_OK;

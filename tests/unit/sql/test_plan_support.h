@@ -110,7 +110,7 @@ static inline enum kl_rc db_change(const struct kl_plan *p) {
             rc = kl_cat_drop_table(db.catalog, kl_slice_str(p->table->ns), kl_slice_str(p->table->name), &db.err);
             break;
         default:
-            rc = kl_fail(&db.err, KL_E_INTERNAL, "not a change");
+            rc = kl_fail(&db.err, KL_E_INTERNAL, "plan is not a catalog change");
             break;
         }
     }

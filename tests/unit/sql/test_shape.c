@@ -207,7 +207,7 @@ static void user_params(void **state) {
     struct kl_shape_input in = {
         .stmt = KL_S("select $7"), .prefix = KL_S(""), .params = params, .n_params = n_params, .arena = &arena};
     assert_int_equal(kl_sql__shape(&in, &shape, &err), KL_E_INVALID_PARAMETER);
-    assert_string_equal(err.msg, "Parameter $7 has no value (6 given)");
+    assert_string_equal(err.msg, "parameter $7 has no value (6 given)");
     in.stmt = KL_S("select $0");
     assert_int_equal(kl_sql__shape(&in, &shape, &err), KL_E_INVALID_PARAMETER);
     in.stmt = KL_S("select $99999999999999999999999");

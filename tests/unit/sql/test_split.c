@@ -80,7 +80,7 @@ static void refusals(void **state) {
     for (size_t i = 0; i < n - 1; i++) {
         big[i] = i % 2 ? ';' : 'x';
     }
-    fails(big, KL_SQL_MAX_STATEMENTS * 2 + 2, KL_E_BATCH_PARSE, "Too many statements");
+    fails(big, KL_SQL_MAX_STATEMENTS * 2 + 2, KL_E_BATCH_PARSE, "too many statements");
     struct kl_stmt_text *list;
     size_t count;
     assert_int_equal(kl_sql_split(kl_slice(big, KL_SQL_MAX_STATEMENTS * 2), &arena, &list, &count, &err), KL_OK);

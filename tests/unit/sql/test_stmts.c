@@ -102,9 +102,9 @@ static void settings(void **state) {
     TIMEOUT("RESET statement_timeout", "");
     TIMEOUT("RESET ALL", "");
     FAILS_AT("SET statement_timeout = 2147483648", KL_E_INVALID_SQL, "at most 2147483647 ms", 25);
-    FAILS("SET statement_timeout = -1", KL_E_INVALID_SQL, "got '-1'");
-    FAILS("SET statement_timeout = '5 weeks'", KL_E_INVALID_SQL, "got '5 weeks'");
-    FAILS("SET statement_timeout = ''", KL_E_INVALID_SQL, "got ''");
+    FAILS("SET statement_timeout = -1", KL_E_INVALID_SQL, "got \"-1\"");
+    FAILS("SET statement_timeout = '5 weeks'", KL_E_INVALID_SQL, "got \"5 weeks\"");
+    FAILS("SET statement_timeout = ''", KL_E_INVALID_SQL, "got \"\"");
     FAILS("SET statement_timeout = '25d'", KL_E_INVALID_SQL, "");
     FAILS("SET statement_timeout = '99999999999999999999s'", KL_E_INVALID_SQL, "");
     FAILS("SET LOCAL statement_timeout = 5", KL_E_UNSUPPORTED, "SET LOCAL statement_timeout");
@@ -125,7 +125,7 @@ static void settings(void **state) {
     HINT("USE namespace");
     FAILS("RESET search_path", KL_E_UNSUPPORTED, "search_path");
     FAILS("SET a.b.c = 1", KL_E_UNSUPPORTED, "SET a.b.c is not available");
-    FAILS("SET TRANSACTION READ ONLY", KL_E_UNSUPPORTED, "say it in BEGIN");
+    FAILS("SET TRANSACTION READ ONLY", KL_E_UNSUPPORTED, "specify it in BEGIN");
     FAILS_AT("SET x", KL_E_INVALID_SQL, "end of input", 6);
     FAILS_AT("SET x =", KL_E_INVALID_SQL, "end of input", 8);
     FAILS_AT("SET statement_timeout = 5 6", KL_E_INVALID_SQL, "at or near \"6\"", 27);
@@ -181,9 +181,9 @@ static void indexes(void **state) {
     FAILS("CREATE INDEX ON app.m USING ivfflat (v)", KL_E_UNSUPPORTED, "this index method");
     HINT("USING hnsw");
     FAILS_AT("CREATE INDEX ON app.m (nope)", KL_E_EXEC, "column \"nope\" does not exist", 24);
-    FAILS("CREATE INDEX ON app.m (_seq)", KL_E_INVALID_SQL, "system column '_seq'");
-    FAILS("CREATE INDEX ON app.m (room, room)", KL_E_INVALID_SQL, "is in the index twice");
-    FAILS_AT("CREATE INDEX ON app.m (room, j)", KL_E_TYPE, "'j' of type JSON cannot be part", 30);
+    FAILS("CREATE INDEX ON app.m (_seq)", KL_E_INVALID_SQL, "system column \"_seq\"");
+    FAILS("CREATE INDEX ON app.m (room, room)", KL_E_INVALID_SQL, "appears twice in the index");
+    FAILS_AT("CREATE INDEX ON app.m (room, j)", KL_E_TYPE, "\"j\" of type JSON cannot be part", 30);
     FAILS("CREATE INDEX ON app.m ()", KL_E_INVALID_SQL, "at or near \")\"");
     FAILS("CREATE INDEX ON app.m (a,b,c,d,e,f,g,h,i)", KL_E_INVALID_SQL, "at most 8 columns");
     FAILS("CREATE INDEX app.i ON app.m (room)", KL_E_INVALID_SQL, "at or near \".\"");
@@ -191,7 +191,7 @@ static void indexes(void **state) {
     FAILS("CREATE INDEX IF NOT EXISTS ON app.m (room)", KL_E_INVALID_SQL, "");
     FAILS("CREATE INDEX i ON app.nope (room)", KL_E_NOT_FOUND, "Table not found: app.nope");
     FAILS("CREATE INDEX i ON app.s (k)", KL_E_UNSUPPORTED, "STREAM");
-    FAILS("CREATE INDEX i ON app.v (x)", KL_E_EXEC, "'app.v' is a view, not a table");
+    FAILS("CREATE INDEX i ON app.v (x)", KL_E_EXEC, "\"app.v\" is a view, not a table");
     FAILS("CREATE INDEX i ON system.users (role)", KL_E_PERMISSION_DENIED, "Insufficient");
     RUN("CREATE UNIQUE INDEX m_n ON app.m (n)");
     assert_true(table("app", "m")->indexes[0].unique);
@@ -204,7 +204,7 @@ static void indexes(void **state) {
     FAILS_AT("DROP INDEX m_n", KL_E_NOT_FOUND, "index \"default.m_n\" does not exist", 12);
     FAILS("DROP INDEX app.a, app.b", KL_E_UNSUPPORTED, "several indexes");
     RUN("ALTER TABLE app.m ADD CONSTRAINT once UNIQUE (room, n)");
-    FAILS("DROP INDEX app.once", KL_E_EXEC, "enforces a UNIQUE constraint of table 'app.m'");
+    FAILS("DROP INDEX app.once", KL_E_EXEC, "enforces a UNIQUE constraint of table \"app.m\"");
     HINT("ALTER TABLE app.m DROP CONSTRAINT once");
     p = plan("ALTER TABLE app.m DROP CONSTRAINT once");
     assert_int_equal(p->kind, KL_PLAN_DROP_INDEX);
@@ -257,13 +257,13 @@ static void constraints(void **state) {
     FAILS("CREATE TABLE app.x (a INT UNIQUE DEFERRABLE)", KL_E_UNSUPPORTED, "deferred");
     FAILS("CREATE TABLE app.x (a INT, UNIQUE NULLS NOT DISTINCT (a))", KL_E_UNSUPPORTED, "NULLS");
     FAILS_AT(
-        "CREATE TABLE app.x (a INT, UNIQUE (b))", KL_E_INVALID_SQL, "UNIQUE column 'b' not found in column list", 36);
-    FAILS("CREATE TABLE app.x (j JSON UNIQUE)", KL_E_TYPE, "'j' of type JSON");
+        "CREATE TABLE app.x (a INT, UNIQUE (b))", KL_E_INVALID_SQL, "UNIQUE column \"b\" not found in column list", 36);
+    FAILS("CREATE TABLE app.x (j JSON UNIQUE)", KL_E_TYPE, "\"j\" of type JSON");
     FAILS("CREATE STREAM TABLE app.x (a INT UNIQUE) RETENTION 5", KL_E_INVALID_SQL, "STREAM");
     FAILS("CREATE TABLE app.x (a INT CONSTRAINT c CHECK (a > 1), CONSTRAINT c CHECK (a > 2))", KL_E_INVALID_SQL,
-        "constraint \"c\" is given twice");
+        "constraint \"c\" is specified twice");
     FAILS("CREATE TABLE app.x (a INT CONSTRAINT c CHECK (a > 1), CONSTRAINT c UNIQUE (a))", KL_E_INVALID_SQL,
-        "constraint \"c\" is given twice");
+        "constraint \"c\" is specified twice");
     FAILS("CREATE TABLE app.x (a INT, EXCLUDE USING gist (a WITH =))", KL_E_UNSUPPORTED, "EXCLUDE");
     FAILS("CREATE TABLE app.x (a INT GENERATED ALWAYS AS (1) STORED)", KL_E_UNSUPPORTED, "generated");
     FAILS("CREATE TABLE app.x (LIKE app.t)", KL_E_UNSUPPORTED, "LIKE");
@@ -308,7 +308,7 @@ static void defaults(void **state) {
     DEFAULT("a UUID PRIMARY KEY DEFAULT gen_random_uuid()", "gen_random_uuid()");
     DEFAULT("a TEXT DEFAULT CURRENT_USER || '/' UNIQUE", "CURRENT_USER || '/'");
     FAILS_AT("CREATE TABLE app.x (y INT, a INT DEFAULT y + 1)", KL_E_INVALID_SQL,
-        "DEFAULT of column 'a': column \"y\" cannot be used in DEFAULT", 42);
+        "DEFAULT of column \"a\": column \"y\" cannot be used in DEFAULT", 42);
     FAILS_AT("CREATE TABLE app.x (a INT DEFAULT (SELECT 1))", KL_E_UNSUPPORTED, "subquery", 35);
     FAILS_AT("CREATE TABLE app.x (a INT DEFAULT sum(1))", KL_E_INVALID_SQL, "aggregate", 35);
     FAILS("CREATE TABLE app.x (a INT DEFAULT nope(1))", KL_E_UNSUPPORTED, "nope()");
@@ -352,15 +352,15 @@ static void views(void **state) {
     assert_true(plan("CREATE VIEW IF NOT EXISTS app.v AS SELECT 1")->if_not_exists);
     FAILS("CREATE OR REPLACE VIEW IF NOT EXISTS app.v AS SELECT 1", KL_E_INVALID_SQL, "\"NOT\"");
     FAILS("CREATE VIEW app.w AS SELECT 1 WITH CASCADED CHECK OPTION", KL_E_UNSUPPORTED, "CHECK OPTION");
-    FAILS("CREATE VIEW app.w WITH (security_barrier) AS SELECT 1", KL_E_UNSUPPORTED, "options");
+    FAILS("CREATE VIEW app.w WITH (security_barrier) AS SELECT 1", KL_E_UNSUPPORTED, "view option");
     FAILS("CREATE MATERIALIZED VIEW app.w AS SELECT 1", KL_E_UNSUPPORTED, "MATERIALIZED VIEWS are not supported yet");
     FAILS("CREATE VIEW system.w AS SELECT 1", KL_E_EXEC, "system namespace");
     FAILS("CREATE VIEW app.m AS SELECT 1", KL_E_EXISTS, "Table app.m already exists");
-    FAILS("DROP VIEW app.m", KL_E_EXEC, "'app.m' is a table, not a view");
+    FAILS("DROP VIEW app.m", KL_E_EXEC, "\"app.m\" is a table, not a view");
     HINT("Use DROP TABLE");
-    FAILS("DROP TABLE app.v", KL_E_EXEC, "'app.v' is a view, not a table");
+    FAILS("DROP TABLE app.v", KL_E_EXEC, "\"app.v\" is a view, not a table");
     HINT("DROP VIEW");
-    FAILS("ALTER TABLE app.v ADD COLUMN a INT", KL_E_EXEC, "'app.v' is a view");
+    FAILS("ALTER TABLE app.v ADD COLUMN a INT", KL_E_EXEC, "\"app.v\" is a view");
     FAILS_AT("DROP VIEW app.nope", KL_E_NOT_FOUND, "View 'app.nope' does not exist", 11);
     assert_null(plan("DROP VIEW IF EXISTS app.nope")->table);
     db_as("s", KL_ROLE_SERVICE);
@@ -464,14 +464,14 @@ static void alters(void **state) {
     FAILS("ALTER TABLE app.m ALTER n TYPE SERIAL", KL_E_INVALID_SQL, "SERIAL");
     FAILS("ALTER TABLE app.m ALTER n TYPE WHATEVER", KL_E_INVALID_SQL, "Unsupported data type");
     FAILS("ALTER TABLE app.m ALTER n SET STATISTICS 5", KL_E_UNSUPPORTED, "Unsupported ALTER COLUMN operation");
-    FAILS("ALTER TABLE app.m ALTER n SET DEFAULT 'x'", KL_E_TYPE, "DEFAULT of column 'n'");
+    FAILS("ALTER TABLE app.m ALTER n SET DEFAULT 'x'", KL_E_TYPE, "DEFAULT of column \"n\"");
     FAILS("ALTER TABLE app.m ADD CHECK (nope > 0)", KL_E_EXEC, "\"nope\" does not exist");
     FAILS("ALTER TABLE app.m ADD CHECK (n > 0) NOT VALID", KL_E_UNSUPPORTED, "NOT VALID");
     FAILS("ALTER TABLE app.m ADD PRIMARY KEY (j)", KL_E_TYPE, "cannot be part");
     FAILS("ALTER TABLE app.m ADD COLUMN IF NOT EXISTS z INT UNIQUE", KL_E_UNSUPPORTED, "with UNIQUE");
     HINT("ALTER TABLE app.m ADD UNIQUE");
     FAILS("ALTER TABLE app.m ADD IF NOT EXISTS z INT CHECK (z > 1)", KL_E_UNSUPPORTED, "with CHECK");
-    FAILS("ALTER TABLE app.m DROP CONSTRAINT nope", KL_E_NOT_FOUND, "\"nope\" of table 'app.m'");
+    FAILS("ALTER TABLE app.m DROP CONSTRAINT nope", KL_E_NOT_FOUND, "\"nope\" of table \"app.m\"");
     FAILS("ALTER TABLE app.m RENAME TO app.x", KL_E_INVALID_SQL, "at or near \".\"");
     RUN("ALTER TABLE app.m RENAME TO system_");
     FAILS("ALTER TABLE app.system_ SET (FLUSH_POLICY = 'rows:5')", KL_E_UNSUPPORTED, "ALTER TABLE ... SET");
@@ -481,8 +481,8 @@ static void alters(void **state) {
     assert_true(p->kind == KL_PLAN_ALTER_TABLE && !p->table);
     IS(p->name, "app.m");
     assert_non_null(plan("ALTER TABLE IF EXISTS app.system_ ADD a INT")->table);
-    FAILS(
-        "ALTER TABLE app.system_ ALTER n SET NOT NULL, ALTER n DROP DEFAULT", KL_E_UNSUPPORTED, "takes one operation");
+    FAILS("ALTER TABLE app.system_ ALTER n SET NOT NULL, ALTER n DROP DEFAULT", KL_E_UNSUPPORTED,
+        "accepts only one operation");
 }
 
 /* Checks setting and removing comments on tables, views and columns. */
@@ -497,11 +497,11 @@ static void comments(void **state) {
     RUN("COMMENT ON VIEW app.v IS 'v'");
     RUN("COMMENT ON TABLE app.m IS ''");
     assert_null(table("app", "m")->comment);
-    FAILS("COMMENT ON TABLE app.v IS 'x'", KL_E_EXEC, "'app.v' is a view");
-    FAILS("COMMENT ON VIEW app.m IS 'x'", KL_E_EXEC, "'app.m' is a table");
+    FAILS("COMMENT ON TABLE app.v IS 'x'", KL_E_EXEC, "\"app.v\" is a view");
+    FAILS("COMMENT ON VIEW app.m IS 'x'", KL_E_EXEC, "\"app.m\" is a table");
     FAILS_AT("COMMENT ON COLUMN app.m.nope IS 'x'", KL_E_EXEC, "column \"nope\"", 25);
     FAILS("COMMENT ON COLUMN app.m._seq IS 'x'", KL_E_INVALID_SQL, "system column");
-    FAILS("COMMENT ON COLUMN room IS 'x'", KL_E_INVALID_SQL, "needs table.column");
+    FAILS("COMMENT ON COLUMN room IS 'x'", KL_E_INVALID_SQL, "requires table.column");
     FAILS("COMMENT ON INDEX x IS 'x'", KL_E_UNSUPPORTED, "COMMENT ON anything but");
     FAILS("COMMENT ON TABLE app.m IS x", KL_E_INVALID_SQL, "at or near \"x\"");
     FAILS("COMMENT ON TABLE app.m", KL_E_INVALID_SQL, "end of input");
@@ -543,15 +543,16 @@ static void storages(void **state) {
     IS(p->name, "local");
     assert_false(plan("STORAGE CHECK cold-1")->extended);
     FAILS_AT("CREATE STORAGE x TYPE ftp", KL_E_INVALID_SQL, "Invalid storage type 'ftp'", 23);
-    FAILS("CREATE STORAGE x PATH '/a'", KL_E_INVALID_SQL, "needs TYPE");
-    FAILS("CREATE STORAGE 'a b' TYPE s3", KL_E_INVALID_SQL, "Invalid storage id 'a b'");
-    FAILS("CREATE STORAGE '' TYPE s3", KL_E_INVALID_SQL, "Invalid storage id");
+    FAILS("CREATE STORAGE x PATH '/a'", KL_E_INVALID_SQL, "requires TYPE");
+    FAILS("CREATE STORAGE 'a b' TYPE s3", KL_E_INVALID_SQL, "invalid storage id \"a b\"");
+    FAILS("CREATE STORAGE '' TYPE s3", KL_E_INVALID_SQL, "invalid storage id");
     FAILS("CREATE STORAGE x TYPE s3 CREDENTIALS '[1]'", KL_E_INVALID_SQL, "Credentials must be a JSON object");
     FAILS("CREATE STORAGE x TYPE s3 CONFIG '{'", KL_E_INVALID_SQL, "CONFIG must be a JSON object");
     FAILS("CREATE STORAGE x TYPE s3 NAME 'a' NAME 'b'", KL_E_INVALID_SQL, "more than once");
     FAILS("CREATE STORAGE x TYPE s3 TYPE s3", KL_E_INVALID_SQL, "more than once");
-    FAILS("CREATE STORAGE x TYPE filesystem BUCKET 'b'", KL_E_INVALID_SQL, "BUCKET is not for");
-    FAILS("CREATE STORAGE x TYPE s3 PATH 'a' BUCKET 'b'", KL_E_INVALID_SQL, "say the same");
+    FAILS("CREATE STORAGE x TYPE filesystem BUCKET 'b'", KL_E_INVALID_SQL, "BUCKET is not allowed for");
+    FAILS("CREATE STORAGE x TYPE s3 PATH 'a' BUCKET 'b'", KL_E_INVALID_SQL,
+        "PATH and BUCKET cannot be specified together");
     FAILS("CREATE STORAGE x TYPE s3 REGION 'a' CONFIG '{}'", KL_E_INVALID_SQL, "REGION and CONFIG");
     FAILS_AT("CREATE STORAGE x TYPE s3 SPEED 'a'", KL_E_INVALID_SQL, "at or near \"SPEED\"", 26);
     FAILS("ALTER STORAGE x SET TYPE 's3'", KL_E_INVALID_SQL, "ALTER STORAGE can SET");

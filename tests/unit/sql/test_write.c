@@ -487,12 +487,12 @@ static void checks(void **state) {
         {"count(*) > 1", "aggregate functions are not allowed in check", KL_E_INVALID_SQL},
         {"v + 1", "must be type boolean", KL_E_TYPE}, {"_seq > 1", "system column \"_seq\"", KL_E_INVALID_SQL},
         {"NOT _deleted", "system column \"_deleted\"", KL_E_INVALID_SQL},
-        {"v < SNOWFLAKE_ID()", "anew with every call", KL_E_UNSUPPORTED},
-        {"v > $1", "Parameter $1", KL_E_INVALID_PARAMETER},
-        {"v > 1) FROM app.private WHERE (true", "one condition", KL_E_INVALID_SQL},
-        {"v > 1); DROP TABLE x; SELECT (1", "one condition", KL_E_INVALID_SQL},
-        {"v > 1) UNION SELECT (true", "one condition", KL_E_INVALID_SQL},
-        {"true) AS x, (true", "one condition", KL_E_INVALID_SQL}, {"v >", "syntax", KL_E_INVALID_SQL},
+        {"v < SNOWFLAKE_ID()", "volatile functions are not allowed", KL_E_UNSUPPORTED},
+        {"v > $1", "parameter $1", KL_E_INVALID_PARAMETER},
+        {"v > 1) FROM app.private WHERE (true", "a single condition", KL_E_INVALID_SQL},
+        {"v > 1); DROP TABLE x; SELECT (1", "a single condition", KL_E_INVALID_SQL},
+        {"v > 1) UNION SELECT (true", "a single condition", KL_E_INVALID_SQL},
+        {"true) AS x, (true", "a single condition", KL_E_INVALID_SQL}, {"v >", "syntax", KL_E_INVALID_SQL},
         {"private.v > 1", "missing FROM-clause", KL_E_EXEC}, {"", "", KL_E_INVALID_SQL}};
     const struct kl_table *t = kl_cat_table(db.cat, KL_S("app"), KL_S("kv"));
     for (size_t i = 0; i < KL_LEN(bad); i++) {
@@ -598,7 +598,7 @@ static void nested_stars(void **state) {
     }
     kl_buf_puts(&sql, " INSERT INTO app.kv SELECT * FROM a13");
     kl_buf_u8(&sql, 0);
-    AUTO_REFUSED(sql.data, KL_E_UNSUPPORTED, "name the columns");
+    AUTO_REFUSED(sql.data, KL_E_UNSUPPORTED, "list the columns explicitly");
     kl_buf_clear(&sql);
     kl_buf_puts(&sql, "SELECT q.*, 1 AS x FROM (SELECT id FROM app.src) q");
     for (int i = 0; i < 40; i++) {
@@ -610,7 +610,7 @@ static void nested_stars(void **state) {
     struct kl_buf all = {0};
     kl_buf_printf(&all, "INSERT INTO app.kv %.*s", KL_FMT(kl_buf_view(&sql)));
     kl_buf_u8(&all, 0);
-    AUTO_REFUSED(all.data, KL_E_UNSUPPORTED, "name the columns");
+    AUTO_REFUSED(all.data, KL_E_UNSUPPORTED, "list the columns explicitly");
     kl_buf_deinit(&sql);
     /* A UNION with many branches has a single column list, so it is accepted. */
     kl_buf_clear(&all);
@@ -631,13 +631,13 @@ static void query_refusals(void **state) {
     AUTO_REFUSED("DELETE FROM app.kv USING app.src s", KL_E_INVALID_SQL, "DELETE requires a WHERE clause");
     AUTO_REFUSED("DELETE FROM app.kv USING app.src s WHERE s.name = kv.k RETURNING s.id", KL_E_EXEC,
         "missing FROM-clause entry for table \"s\"");
-    assert_string_equal(db.err.hint, "RETURNING names columns of the table that is changed");
+    assert_string_equal(db.err.hint, "RETURNING can only refer to columns of the target table.");
     AUTO_REFUSED("UPDATE app.kv SET (v, note) = (SELECT 1) WHERE k = 'a'", KL_E_INVALID_SQL,
         "number of columns does not match number of values");
-    AUTO_REFUSED(
-        "INSERT INTO app.kv (k) VALUES ((SELECT 'a')), (DEFAULT)", KL_E_UNSUPPORTED, "DEFAULT beside a subquery");
+    AUTO_REFUSED("INSERT INTO app.kv (k) VALUES ((SELECT 'a')), (DEFAULT)", KL_E_UNSUPPORTED,
+        "DEFAULT is not supported in a VALUES list that contains a subquery");
     AUTO_REFUSED("WITH RECURSIVE x AS (SELECT * FROM x) INSERT INTO app.kv SELECT * FROM x", KL_E_UNSUPPORTED,
-        "name the columns");
+        "list the columns explicitly");
     AUTO_REFUSED("UPDATE app.kv SET v = (SELECT 1) WHERE _deleted = true", KL_E_UNSUPPORTED, "_deleted");
     AUTO_REFUSED("UPDATE app.kv SET v = 1 FROM app.kv WHERE true", KL_E_INVALID_SQL,
         "table name \"kv\" specified more than once");

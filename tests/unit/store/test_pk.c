@@ -75,7 +75,7 @@ static void test_order_of_each_type(void **state) {
             struct kl_val b = below(10) ? random_value(key_types[t], &arena, 6) : a;
             int got = sign(kl_slice_cmp(encode(&a, 1, &x), encode(&b, 1, &y)));
             if (got != compare(&a, &b) || got != sign(kl_val_cmp(&a, &b))) {
-                fail_msg("type %d: bytes say %d, values %d, kl_val_cmp %d", a.type, got, compare(&a, &b),
+                fail_msg("type %d: byte order %d, value order %d, kl_val_cmp %d", a.type, got, compare(&a, &b),
                     kl_val_cmp(&a, &b));
             }
         }

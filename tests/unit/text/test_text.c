@@ -22,7 +22,7 @@ static int compare(const char *what, const char *got, const char *want) {
     if (strcmp(got, want) == 0) {
         return 0;
     }
-    print_error("%s\n  gives %s\n  not   %s\n", what, got, want);
+    print_error("%s\n  returned %s\n  expected %s\n", what, got, want);
     return 1;
 }
 

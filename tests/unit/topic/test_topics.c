@@ -722,7 +722,7 @@ static void bad_input_is_an_error(void **state) {
     struct kl_topic_options none = options_of(0), many = options_of(100000);
     assert_int_equal(CHANGE(kl_cat_create_topic(world.catalog, KL_S("app"), KL_S("a"), &none, 1, &id, &world.err)),
         KL_E_INVALID_SQL);
-    assert_err("A topic has 1 to 1024 partitions, not 0");
+    assert_err("a topic must have 1 to 1024 partitions, not 0");
     assert_int_equal(CHANGE(kl_cat_create_topic(world.catalog, KL_S("app"), KL_S("a"), &many, 1, &id, &world.err)),
         KL_E_INVALID_SQL);
     assert_int_equal(CHANGE(kl_cat_create_topic(world.catalog, KL_S("app"), KL_S("events"),
@@ -732,7 +732,7 @@ static void bad_input_is_an_error(void **state) {
     struct kl_topic *t = get_topic("events");
     struct kl_consume c = {.topic = t, .group = KL_S("g"), .consumer = 1, .partition = 2, .limit = 1};
     assert_int_equal(kl_topic_take(topics, &c, see, NULL, &world.err), KL_E_NOT_FOUND);
-    assert_err("Topic 'app.events' has no partition 2: it has 0 to 1");
+    assert_err("topic \"app.events\" has no partition 2: its partitions are 0 to 1");
     static char name[10240];
     memset(name, 'g', sizeof(name));
     c.group = kl_slice(name, sizeof(name));
@@ -740,7 +740,7 @@ static void bad_input_is_an_error(void **state) {
     assert_int_equal(kl_topic_take(topics, &c, see, NULL, &world.err), KL_E_INVALID_INPUT);
     struct kl_topic_op op = {.kind = KL_TOPIC_ACK, .topic = t, .group = KL_S("unknown"), .consumer = 1};
     assert_int_equal(kl_topic_check(topics, &op, &world.err), KL_E_NOT_FOUND);
-    assert_err("Group 'nobody' has consumed nothing yet");
+    assert_err("group \"unknown\" has not consumed any messages yet");
     kl_topic_unref(t);
 }
 

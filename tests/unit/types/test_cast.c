@@ -121,7 +121,7 @@ static void test_to_text_and_json(void **state) {
     casts(kl_val_i64(5), KL_TYPE(JSON), "5");
     casts(kl_val_bool(false), KL_TYPE(JSON), "false");
     casts(kl_val_double(1e20), KL_TYPE(JSON), "1e+20");
-    fails(kl_val_double(NAN), KL_TYPE(JSON), "JSON has no NaN and no infinity");
+    fails(kl_val_double(NAN), KL_TYPE(JSON), "JSON cannot represent NaN or infinity");
     casts_how(parse(emb(2), "[1,2]"), KL_TYPE(JSON), KL_CAST_EXPLICIT, "[1,2]");
     casts(kl_val_text(KL_S("{\"id\":\"1\"}")), KL_TYPE(FILE), "{\"id\":\"1\"}");
     casts(parse(KL_TYPE(JSON), "{}"), KL_TYPE(FILE), "{}");

@@ -154,7 +154,7 @@ static void test_laws(void **state) {
             fail_msg("%s (%u), %s (%u), %s (%u)", TEXT_OF(&a), a.type, TEXT_OF(&b), b.type, TEXT_OF(&c), c.type);
         }
         if (a.type == b.type && ab == 0 && kl_val_hash(&a) != kl_val_hash(&b)) {
-            fail_msg("%s and %s hash apart", TEXT_OF(&a), TEXT_OF(&b));
+            fail_msg("%s and %s have different hashes", TEXT_OF(&a), TEXT_OF(&b));
         }
         kl_arena_reset(&arena);
     }

@@ -142,7 +142,7 @@ static void test_embeddings(void **state) {
     reads(emb(0), "[1,2]", "[1,2]");
     reads(emb(3), "[1e-50,-1e-310,1e-40]", "[0,-0,1e-40]");
     refused(emb(3), "[1,2, null]", KL_E_TYPE,
-        "invalid input syntax for type embedding: element 3 has to be a finite number, not \"null\"");
+        "invalid input syntax for type embedding: element 3 must be a finite number, not \"null\"");
     refused(emb(3), "[1,2]", KL_E_TYPE, "Embedding dimension mismatch: expected 3, got 2");
     refused(emb(3), "[]", KL_E_TYPE, "Embedding dimension mismatch: expected 3, got 0");
     refused(emb(3), "[1,2,3,4]", KL_E_TYPE, "Embedding dimension mismatch: expected 3, got 4");
@@ -160,7 +160,7 @@ static void test_embeddings(void **state) {
 static void test_texts(void **state) {
     reads(KL_TYPE(TEXT), "  h\xc3\xa9llo ", "  h\xc3\xa9llo ");
     reads(KL_TYPE(JSON), " {\"a\":[1,2]} ", " {\"a\":[1,2]} ");
-    refused(KL_TYPE(TEXT), "a\xff", KL_E_TYPE, "the text is not valid UTF-8");
+    refused(KL_TYPE(TEXT), "a\xff", KL_E_TYPE, "string is not valid UTF-8");
     refused(KL_TYPE(JSON), "{a:1}", KL_E_TYPE, "invalid input syntax for type json: \"{a:1}\"");
     refused(KL_TYPE(FILE), "", KL_E_TYPE, "invalid input syntax for type file: \"\"");
     struct kl_slice text = KL_S("borrowed");

@@ -13,6 +13,6 @@ export async function copyText(text: string): Promise<void> {
   addEventListener('copy', give, { capture: true, once: true });
   if (!document.execCommand('copy')) {
     removeEventListener('copy', give, { capture: true });
-    throw new Error('The browser does not let this page copy');
+    throw new Error('the browser denied access to the clipboard');
   }
 }

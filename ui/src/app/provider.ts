@@ -34,10 +34,10 @@ export function endLogin() {
   sessionStorage.removeItem(KEY);
   history.replaceState(null, '', location.pathname);
   if (query.get('state') !== begun.state) {
-    throw new Error('This login was not begun in this tab. Try again.');
+    throw new Error('the login was not started in this tab; try again');
   }
   if (!code) {
-    throw new Error(`The provider has refused the login: ${query.get('error_description') ?? query.get('error')}`);
+    throw new Error(`the provider rejected the login: ${query.get('error_description') ?? query.get('error')}`);
   }
   const { page, provider, verifier } = begun;
   return { page, body: { provider, redirect_uri, code, iss: query.get('iss'), code_verifier: verifier } };

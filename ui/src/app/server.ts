@@ -40,7 +40,7 @@ const READS = /^\s*(select|show|describe|explain|values|table)\b/i;
 const noticing = <Call extends (...of: never[]) => Promise<unknown>>(call: Call) =>
   ((...of) => heard(call(...of)).catch((error: KalamError) => {
     if (error.code === 'NETWORK' && !READS.test(String(of[0]))) {
-      error.message += '. It may have been done all the same: look before you do it again.';
+      error.message += '. The statement may have been applied. Check before you retry.';
     }
     throw error;
   })) as Call;

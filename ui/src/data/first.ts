@@ -10,6 +10,6 @@ CREATE TABLE chat.messages (
 
 INSERT INTO chat.messages (content) VALUES ('Hello');
 
--- A live query: each new row lights up.
+-- Start a live query. New rows are highlighted.
 SUBSCRIBE TO chat.messages;
 `;

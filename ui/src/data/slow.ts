@@ -50,5 +50,5 @@ export function openPlan(sql: string): void {
   let params = Math.max(0, ...[...sql.matchAll(/\$(\d+)/g)].map(([, n]) => Number(n)));
   const text = sql.replace(/\?(?![|&]|\s*\?)/g, () => `$${++params}`); // skips the JSON operators ?, ?| and ?&
   const plan = hasPlan(text);
-  void openSql(plan ? `EXPLAIN ${text}` : text, 'Slow', plan && params === 0 ? [] : undefined);
+  void openSql(plan ? `EXPLAIN ${text}` : text, 'Slow query', plan && params === 0 ? [] : undefined);
 }

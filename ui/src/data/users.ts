@@ -66,7 +66,7 @@ async function findUserId(name: string, signal: AbortSignal): Promise<string> {
     return name;
   }
   if (found.length > 1) {
-    throw new Error(`${found.length} accounts have this e-mail address. Enter the user id instead.`);
+    throw new Error(`${found.length} accounts have this email address; enter the user ID instead`);
   }
   return found[0]!.user_id;
 }

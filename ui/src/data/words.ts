@@ -74,5 +74,5 @@ export function day(date: Date): string {
 export function moment(date: Date): { text: string; other: string } {
   const micros = Math.floor(date.getTime() / 1000) * 1_000_000;
   const local = localTime.value;
-  return { text: timestamp(micros, local), other: `${timestamp(micros, !local)} ${local ? 'UTC' : 'here'}` };
+  return { text: timestamp(micros, local), other: `${timestamp(micros, !local)} ${local ? 'UTC' : 'local'}` };
 }

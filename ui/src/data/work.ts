@@ -22,8 +22,8 @@ export interface Job {
 }
 
 const titles: Record<string, string> = {
-  flush: 'Flush', compact: 'Compact', cleanup: 'Remove', backup: 'Back up', restore: 'Restore', user_export: 'Export',
-  user_cleanup: 'Erase', restore_table: 'Restore', backup_cleanup: 'Remove old backups of',
+  flush: 'Flush', compact: 'Compact', cleanup: 'Clean up', backup: 'Back up', restore: 'Restore', user_export: 'Export',
+  user_cleanup: 'Erase', restore_table: 'Restore', backup_cleanup: 'Delete old backups of',
 };
 
 /** Returns the title of a job, such as `Flush chat.messages`. */

@@ -8,9 +8,9 @@ function Since({ since, next }: { since: number; next: number }) {
   const wait = seconds(next - now);
   return (
     <div class="away">
-      <strong>The server does not answer</strong>
+      <strong>The server is not responding</strong>
       <span class="num">
-        for {seconds(now - since)} s · {wait > 0 ? `next attempt in ${wait} s` : 'trying now'}
+        for {seconds(now - since)} s · {wait > 0 ? `retrying in ${wait} s` : 'retrying now'}
       </span>
     </div>
   );

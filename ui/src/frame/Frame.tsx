@@ -54,9 +54,9 @@ function Navigation({ current }: { current?: PageInfo }) {
 }
 
 const themes: Record<Theme, { icon: 'half' | 'sun' | 'moon'; next: Theme; title: string }> = {
-  system: { icon: 'half', next: 'light', title: 'Colours of the system' },
-  light: { icon: 'sun', next: 'dark', title: 'Light colours' },
-  dark: { icon: 'moon', next: 'system', title: 'Dark colours' },
+  system: { icon: 'half', next: 'light', title: 'System theme' },
+  light: { icon: 'sun', next: 'dark', title: 'Light theme' },
+  dark: { icon: 'moon', next: 'system', title: 'Dark theme' },
 };
 const nextTheme = () => (theme.value = themes[theme.value].next);
 
@@ -73,7 +73,7 @@ function Who() {
       <Button bare icon={themes[theme.value].icon} onClick={nextTheme}>{themes[theme.value].title}</Button>
       <Menu
         title="More" icon="more" bare items={[
-          { title: 'Keys', icon: 'key', note: '?', run: showHelp },
+          { title: 'Shortcuts', icon: 'key', note: '?', run: showHelp },
           { title: 'Change password', icon: 'edit', run: askPassword },
           { title: 'Log out', icon: 'leave', run: () => void logOut() },
         ]}
@@ -119,8 +119,8 @@ function Missing({ path }: { path: string }) {
   const isOthers = pages.some((page) => page.path === path);
   return (
     <main class="page">
-      <Empty title={isOthers ? 'This page is for the roles dba and system' : 'There is no such page'}>
-        <p><a href="#/">Go to the first one</a></p>
+      <Empty title={isOthers ? 'This page requires the dba or system role' : 'Page not found'}>
+        <p><a href="#/">Go to the home page</a></p>
       </Empty>
     </main>
   );
@@ -136,9 +136,9 @@ export function Frame() {
     drawer.value = false;
     document.title = page ? `${page.title} · KalamDB` : 'KalamDB';
   }, [page]);
-  useKeys('Anywhere', [
-    { keys: 'Ctrl+K', does: 'Go to something, or do something', run: openPalette, always: true },
-    { keys: '?', does: 'These keys', run: showHelp },
+  useKeys('Global', [
+    { keys: 'Ctrl+K', does: 'Open the command palette', run: openPalette, always: true },
+    { keys: '?', does: 'Show shortcuts', run: showHelp },
     ...all.map(({ key, title, path: to }) => ({ keys: `g ${key}`, does: title, run: () => go(href(to)) })),
   ]);
   useCommands(() => [
@@ -147,7 +147,7 @@ export function Frame() {
     ...fresh.filter(({ at }) => all.some((one) => one.path === at && one !== page) && !isUser())
       .map(({ title, at }) => ({ title, icon: 'plus' as const, run: () => go(`${href(at)}?new`) })),
     { title: 'Change password', icon: 'edit', run: askPassword },
-    { title: 'Switch colours', icon: 'half', note: 'system, light, dark', run: nextTheme },
+    { title: 'Switch theme', icon: 'half', note: 'system, light, dark', run: nextTheme },
     { title: 'Log out', icon: 'leave', run: () => void logOut() },
   ]);
 

@@ -12,7 +12,7 @@ export function Help() {
     return null;
   }
   return (
-    <Dialog title="Keys" wide close={() => (open.value = false)}>
+    <Dialog title="Keyboard shortcuts" wide close={() => (open.value = false)}>
       <div class="help">
         {keyGroups.value.filter(({ keys }) => keys.length > 0).map(({ title, keys }) => (
           <section key={title}>

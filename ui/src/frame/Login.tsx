@@ -30,7 +30,7 @@ function LoginForm({ name }: { name: string }) {
   return (
     <Form action="Log in" send={() => logIn(user.trim(), password)}>
       <Field
-        label="Name" autocomplete="username" required autofocus={!name} value={user} set={setUser}
+        label="Username" autocomplete="username" required autofocus={!name} value={user} set={setUser}
       />
       <Field
         label="Password" type="password" autocomplete="current-password" required autofocus={Boolean(name)}
@@ -56,7 +56,7 @@ function Providers() {
           Continue with {name[0]!.toUpperCase() + name.slice(1)}
         </Button>
       ))}
-      {!canUseProviders && <p class="quiet">That needs HTTPS.</p>}
+      {!canUseProviders && <p class="quiet">Single sign-on requires HTTPS.</p>}
       {problem && <p class="bad" role="alert">{problem}</p>}
     </div>
   );
@@ -73,17 +73,17 @@ function SetupForm() {
   }
 
   return (
-    <Form action="Begin" send={send}>
+    <Form action="Create account" send={send}>
       <Field
-        label="Your name" autocomplete="username" required autofocus value={user} set={setUser}
+        label="Username" autocomplete="username" required autofocus value={user} set={setUser}
       />
       <Field
-        label="Your password" type="password" autocomplete="new-password" required minLength={8} value={password}
-        hint="Eight characters or more" set={setPassword}
+        label="Password" type="password" autocomplete="new-password" required minLength={8} value={password}
+        hint="At least 8 characters" set={setPassword}
       />
       <Field
-        label="Password of root" class="mono" copies required minLength={8} value={root} set={setRoot}
-        hint="For the day when nobody else can log in. Keep it somewhere safe: it is not shown again."
+        label="Root password" class="mono" copies required minLength={8} value={root} set={setRoot}
+        hint="For emergency access. Store it safely, because it is not shown again."
       />
     </Form>
   );
@@ -95,9 +95,9 @@ export function Login({ ended }: { ended?: boolean }) {
   const [hasAccount, setHasAccount] = useState(false); // an account may have been created with `kalam`
   if (ended) {
     return (
-      <Dialog title="Your session has ended" close={() => void logOut()}>
+      <Dialog title="Session expired" close={() => void logOut()}>
         <div class="login">
-          <p class="quiet">Log in to go on where you are.</p>
+          <p class="quiet">Log in to continue.</p>
           <LoginForm name={nameOfLast()} />
           <Providers />
         </div>
@@ -111,7 +111,7 @@ export function Login({ ended }: { ended?: boolean }) {
         <Logo />
         <h1>{isNew ? 'Welcome to KalamDB' : 'KalamDB'}</h1>
         <p class="quiet">
-          {isNew ? 'This server is new. Who looks after it?' : value.state === 'out' && value.why || location.host}
+          {isNew ? 'Create the first administrator account.' : value.state === 'out' && value.why || location.host}
         </p>
         {isNew ? <SetupForm /> : <LoginForm name={nameOfLast()} />}
         {isNew ? <Button onClick={() => setHasAccount(true)}>I have an account</Button> : <Providers />}

@@ -16,7 +16,7 @@ export const drawer = signal(false);
 /** Shows how long ago the data was loaded, while the Live switch is off. */
 function Age() {
   const at = useMemo(() => new Date(), [reloads.value, returns.value]);
-  return <span class="age quiet num">as it was <Ago at={at} /></span>;
+  return <span class="age quiet num">updated <Ago at={at} /></span>;
 }
 
 export function Page({ title, actions, tools, follows, fill, children }: {
@@ -32,8 +32,8 @@ export function Page({ title, actions, tools, follows, fill, children }: {
   children: ComponentChildren;
 }) {
   useKeys('Page', [
-    { keys: 'r', does: 'Load again', run: () => reloads.value++ },
-    ...(follows ? [{ keys: '.', does: 'Live on and off', run: () => (live.value = !live.value) }] : []),
+    { keys: 'r', does: 'Refresh', run: () => reloads.value++ },
+    ...(follows ? [{ keys: '.', does: 'Toggle Live', run: () => (live.value = !live.value) }] : []),
   ]);
   return (
     <main class={fill ? 'page fill' : 'page'}>
@@ -47,7 +47,7 @@ export function Page({ title, actions, tools, follows, fill, children }: {
         {actions}
         {follows && !live.value && <Age />}
         {follows && (
-          <Switch on={live.value} set={(on) => (live.value = on)} title="Follow what happens (.)">Live</Switch>
+          <Switch on={live.value} set={(on) => (live.value = on)} title="Refresh automatically (.)">Live</Switch>
         )}
       </header>
       {tools && <div class="toolbar">{tools}</div>}

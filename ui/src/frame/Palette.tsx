@@ -40,7 +40,7 @@ function useThings(): Command[] {
     ...jobs.map((job): Command =>
       ({ title: titleOf(job), icon: 'jobs', note: `job, ${job.status}`, run: () => go(href('jobs', job.job_id)) })),
     ...own.filter(({ kind }) => isAdmin() && /user|shared/.test(kind)).map((table): Command => ({
-      title: `flush ${table.path}`, icon: 'sql', note: 'a statement',
+      title: `flush ${table.path}`, icon: 'sql', note: 'statement',
       run: () => void openSql(`STORAGE FLUSH TABLE ${fullName(table)}`, `flush ${table.name}`),
     })),
   ];
@@ -120,7 +120,7 @@ function Finder({ close }: { close: () => void }) {
   return (
     <div class="palette" onKeyDown={press}>
       <input
-        autofocus placeholder="Go to, or do" aria-label="Go to, or do" role="combobox" aria-expanded="true"
+        autofocus placeholder="Search" aria-label="Command palette" role="combobox" aria-expanded="true"
         aria-controls="found" aria-activedescendant={found.length ? `found-${at}` : undefined} value={typed}
         autocomplete="off" spellcheck={false}
         onInput={(event) => {
@@ -128,7 +128,7 @@ function Finder({ close }: { close: () => void }) {
           setAt(0);
         }}
       />
-      <ul id="found" role="listbox" aria-label="Found" ref={list}>
+      <ul id="found" role="listbox" aria-label="Results" ref={list}>
         {found.map((command, i) => (
           <li
             key={i} id={`found-${i}`} role="option" aria-selected={i === at}
@@ -140,12 +140,12 @@ function Finder({ close }: { close: () => void }) {
           </li>
         ))}
       </ul>
-      {found.length === 0 && <p class="quiet">Nothing is called that</p>}
+      {found.length === 0 && <p class="quiet">No results</p>}
     </div>
   );
 }
 
 export function Palette() {
   const close = () => (open.value = false);
-  return open.value ? <Dialog title="Go to, or do" plain close={close}><Finder close={close} /></Dialog> : null;
+  return open.value ? <Dialog title="Command palette" plain close={close}><Finder close={close} /></Dialog> : null;
 }

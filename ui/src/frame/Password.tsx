@@ -20,7 +20,7 @@ function Change({ close }: { close: () => void }) {
       />
       <Field
         label="New password" type="password" autocomplete="new-password" required value={fresh} set={setFresh}
-        hint="Everywhere else you have to log in again"
+        hint="Your other sessions will be logged out"
       />
     </Form>
   );

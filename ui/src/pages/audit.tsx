@@ -23,7 +23,7 @@ interface Entry {
 }
 
 const MOST = 500;
-const kinds = { all: 'All', changes: 'Changes', logins: 'Logins', others: 'As somebody else' };
+const kinds = { all: 'All', changes: 'Changes', logins: 'Logins', others: 'Impersonation' };
 const where: Record<keyof typeof kinds, string> = {
   all: 'TRUE', changes: "action NOT LIKE 'LOG%' AND action NOT LIKE 'EXECUTE_AS%'", logins: "action LIKE 'LOG%'",
   others: "action LIKE 'EXECUTE_AS%'",
@@ -58,12 +58,12 @@ function Detail({ entry }: { entry: Entry }) {
     <Panel title={sentence(words(action))} back={keepSpan(href('audit'))}>
       <Facts
         of={{
-          Who: user(actor),
-          What: place ? <a href={place}>{targetName(target)}</a> : <code>{whatOf(target)}</code>,
-          As: subject && action.startsWith('EXECUTE_AS') ? user(subject) : undefined,
+          User: user(actor),
+          Target: place ? <a href={place}>{targetName(target)}</a> : <code>{whatOf(target)}</code>,
+          'Executed as': subject && action.startsWith('EXECUTE_AS') ? user(subject) : undefined,
           Details: entry.details,
-          When: <Moment at={entry.timestamp} />,
-          From: address && <code>{address}</code>,
+          Time: <Moment at={entry.timestamp} />,
+          'IP address': address && <code>{address}</code>,
         }}
       />
     </Panel>
@@ -89,8 +89,8 @@ export default function Audit() {
     <Page
       title="Audit log" follows tools={(
         <>
-          <Filter label="Filter by who, act or target" value={typed} set={setTyped} />
-          <Choice label="Which" of={kinds} value={kind} set={setKind} />
+          <Filter label="Filter by user, action or target" value={typed} set={setTyped} />
+          <Choice label="Type" of={kinds} value={kind} set={setKind} />
           <When />
         </>
       )}
@@ -101,9 +101,9 @@ export default function Audit() {
       )}
     >
       <States
-        of={entries} empty={isNarrow ? <p class="quiet">No entry is like that</p> : (
-          <Empty title="Nothing yet">
-            <p>Who creates, changes or drops something, or acts as somebody else, stands here.</p>
+        of={entries} empty={isNarrow ? <p class="quiet">No matching entries</p> : (
+          <Empty title="No entries yet">
+            <p>Created, changed and dropped objects, logins and impersonation appear here.</p>
           </Empty>
         )}
       >
@@ -113,11 +113,11 @@ export default function Audit() {
               label="Audit log" rows={all} keyOf={(entry) => entry.audit_id} open={id}
               hrefOf={(entry) => keepSpan(href('audit', entry.audit_id))}
               columns={[
-                { title: 'When', show: ({ timestamp }) => <Ago at={timestamp} /> },
-                { title: 'Who', show: (entry) => userName(entry.actor_user_id) },
-                { title: 'Did', show: ({ action }) => words(action) },
+                { title: 'Time', show: ({ timestamp }) => <Ago at={timestamp} /> },
+                { title: 'User', show: (entry) => userName(entry.actor_user_id) },
+                { title: 'Action', show: ({ action }) => words(action) },
                 {
-                  title: 'What', wide: true, show: ({ action, target, details, actor_user_id: actor }) => (
+                  title: 'Target', wide: true, show: ({ action, target, details, actor_user_id: actor }) => (
                     <span title={details ?? ''}>
                       {!(action === 'LOGIN' && whatOf(target) === actor) && <code>{targetName(target)}</code>}{' '}
                       <span class="quiet">{details}</span>
@@ -126,7 +126,7 @@ export default function Audit() {
                 },
               ]}
             />
-            {all.length === MOST && <p class="quiet">The newest {MOST} entries</p>}
+            {all.length === MOST && <p class="quiet">Showing the latest {MOST} entries</p>}
           </>
         )}
       </States>

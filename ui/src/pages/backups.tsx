@@ -57,21 +57,21 @@ function oftenOf({ every, at }: Schedule): string {
 
 const newSchedule = (namespaces: readonly string[], folder = 'backups', done: () => void): Step => ({
   title: 'New schedule',
-  about: 'Each backup gets a folder of its own, called by its moment. An old one goes only when a newer one is whole.',
+  about: 'Each backup gets its own timestamped directory. Old backups are deleted only after a new one completes.',
   questions: [
     { name: 'name', label: 'Name', value: 'nightly' },
-    { name: 'what', label: 'What', options: { '': 'Everything', ...named(namespaces) }, optional: true },
+    { name: 'what', label: 'Scope', options: { '': 'Everything', ...named(namespaces) }, optional: true },
     {
-      name: 'path', label: 'Folder', value: folder,
-      hint: 'From the root, or the address of a storage',
+      name: 'path', label: 'Directory', value: folder,
+      hint: 'An absolute path or a storage URL',
     },
     { name: 'every', label: 'Every', value: '1 day', proposals: ['1 hour', '6 hours', '1 day', '7 days'] },
-    { name: 'at', label: 'At, UTC', value: '03:00', optional: true },
+    { name: 'at', label: 'Time (UTC)', value: '03:00', optional: true },
     {
-      name: 'log', label: 'Can be restored to', optional: true,
-      options: { '': 'The moments of the backups', ' WITH LOG': 'Any moment' },
+      name: 'log', label: 'Restore points', optional: true,
+      options: { '': 'Backups only', ' WITH LOG': 'Any point in time' },
     },
-    { name: 'keep', label: 'Keep the newest', type: 'number', value: '7', optional: true, hint: 'Empty: all of them' },
+    { name: 'keep', label: 'Backups to keep', type: 'number', value: '7', optional: true, hint: 'Blank keeps all' },
   ],
   sql: ({ name, what, path, every, at, keep, log }) =>
     `CREATE BACKUP SCHEDULE ${quoteName(name!)}${what && ` FOR DATABASE ${what}`} TO ${quoteText(path!)} EVERY ${
@@ -88,15 +88,15 @@ function Detail({ schedule, again }: { schedule: Schedule; again: () => void }) 
       {error && <p class="bad">{error}</p>}
       <Facts
         of={{
-          Of: whatOf(schedule.namespace_id),
-          Into: <code>{schedule.path}</code>,
+          Scope: whatOf(schedule.namespace_id),
+          Directory: <code>{schedule.path}</code>,
           Every: oftenOf(schedule),
-          Keeps: schedule.keep ? `the newest ${schedule.keep}` : 'all',
-          Next: schedule.next_run_at ? <Moment at={schedule.next_run_at} /> : status,
-          'Last one': schedule.last_backup ? <code>{schedule.last_backup}</code> : 'none yet',
-          Made: schedule.last_success_at && <Moment at={schedule.last_success_at} />,
-          'Any moment from': schedule.restorable_from && <Moment at={schedule.restorable_from} />,
-          'Until': schedule.restorable_until && <Moment at={schedule.restorable_until} />,
+          Retention: schedule.keep ? `latest ${schedule.keep}` : 'all',
+          'Next run': schedule.next_run_at ? <Moment at={schedule.next_run_at} /> : status,
+          'Last backup': schedule.last_backup ? <code>{schedule.last_backup}</code> : 'none yet',
+          'Last success': schedule.last_success_at && <Moment at={schedule.last_success_at} />,
+          'Restorable from': schedule.restorable_from && <Moment at={schedule.restorable_from} />,
+          'Restorable until': schedule.restorable_until && <Moment at={schedule.restorable_until} />,
         }}
       />
       <div class="buttons">
@@ -112,7 +112,7 @@ function Detail({ schedule, again }: { schedule: Schedule; again: () => void }) 
           sql={act === 'DROP' ? `DROP BACKUP SCHEDULE ${quoteName(name)}`
             : `ALTER BACKUP SCHEDULE ${quoteName(name)} ${act}`}
         >
-          {act === 'DROP' && <p>The backups that it has made stay.</p>}
+          {act === 'DROP' && <p>Existing backups are kept.</p>}
         </Act>
       )}
     </Panel>
@@ -155,10 +155,10 @@ export default function Backups() {
         <section>
           <States
             of={schedules} empty={(
-              <Empty title="Nothing makes backups by itself yet">
+              <Empty title="No backup schedules">
                 <p>
-                  A schedule makes one every night, while the server goes on serving, and lets the old ones go. A whole
-                  database comes back from it, or one table of one user.
+                  A schedule creates online backups and deletes old ones. You can restore a whole database, or one table
+                  of one user.
                 </p>
                 <Button main icon="plus" onClick={() => setAct('schedule')}>New schedule</Button>
               </Empty>
@@ -170,15 +170,15 @@ export default function Backups() {
                 hrefOf={(one) => href('backups', one.name)}
                 columns={[
                   { title: 'Schedule', show: (one) => one.name },
-                  { title: 'Of', spare: true, show: (one) => whatOf(one.namespace_id) },
+                  { title: 'Scope', spare: true, show: (one) => whatOf(one.namespace_id) },
                   { title: 'Every', show: oftenOf },
-                  { title: 'Into', wide: true, spare: true, show: (one) => <code>{one.path}</code> },
+                  { title: 'Directory', wide: true, spare: true, show: (one) => <code>{one.path}</code> },
                   {
-                    title: 'Next', show: (one) => (one.next_run_at && one.status === 'active'
+                    title: 'Next run', show: (one) => (one.next_run_at && one.status === 'active'
                       ? <>in <Until at={one.next_run_at} /></> : <span class="quiet">{one.status}</span>),
                   },
                   {
-                    title: 'Last one', show: (one) => (one.last_error
+                    title: 'Last backup', show: (one) => (one.last_error
                       ? <span class="bad" title={one.last_error}>failed</span> : <Ago at={one.last_success_at} />),
                   },
                 ]}
@@ -189,16 +189,16 @@ export default function Backups() {
             <p><Button icon="plus" onClick={() => setAct('schedule')}>New schedule</Button></p>}
         </section>
         {jobs.value?.length !== 0 && <section>
-          <h2>Made so far</h2>
+          <h2>History</h2>
           <States of={jobs}>
             {(all) => (
               <Table
                 label="Backups" rows={all} keyOf={(job) => job.job_id}
                 columns={[
-                  { title: 'Of', show: (job) => whatOf(placeOf(job).namespace) },
-                  { title: 'In', show: (job) => <code title={placeOf(job).path}>{endOf(placeOf(job).path)}</code> },
+                  { title: 'Scope', show: (job) => whatOf(placeOf(job).namespace) },
+                  { title: 'Path', show: (job) => <code title={placeOf(job).path}>{endOf(placeOf(job).path)}</code> },
                   { title: '', wide: true, spare: true, show: (job) => <State job={job} /> },
-                  { title: 'Made', show: (job) => <Ago at={job.finished_at ?? job.created_at} /> },
+                  { title: 'Created', show: (job) => <Ago at={job.finished_at ?? job.created_at} /> },
                   {
                     title: ' ', show: (job) => job.status === 'completed' &&
                       <Button onClick={() => setAct(job)}>Restore</Button>,
@@ -214,9 +214,9 @@ export default function Backups() {
             label="Restores" rows={restores.value} keyOf={(job) => job.job_id}
             hrefOf={(job) => href('jobs', job.job_id)}
             columns={[
-              { title: 'What', show: titleOf },
+              { title: 'Job', show: titleOf },
               { title: '', wide: true, show: (job) => <State job={job} /> },
-              { title: 'When', show: (job) => <Ago at={job.finished_at ?? job.created_at} /> },
+              { title: 'Time', show: (job) => <Ago at={job.finished_at ?? job.created_at} /> },
             ]}
           />
         </section>}

@@ -33,23 +33,23 @@ function Detail({ line }: { line: Line }) {
   const { timestamp, level, target, message } = line;
   const slow = runOf(line);
   return (
-    <Panel title={slow ? 'Slow statement' : 'Log line'} back={keepSpan(href('logs'))}>
+    <Panel title={slow ? 'Slow statement' : 'Log entry'} back={keepSpan(href('logs'))}>
       <Copied text={slow?.sql ?? message} label="Message" />
       {slow && (
         <>
           <div class="buttons">
-            <Button icon="plan" onClick={() => openPlan(slow.sql)}>See its plan</Button>
+            <Button icon="plan" onClick={() => openPlan(slow.sql)}>Explain</Button>
           </div>
-          <p class="quiet">The log has ? in place of each value. SQL has a field for it.</p>
+          <p class="quiet">Values are logged as ?. You can enter them in the SQL editor.</p>
         </>
       )}
       <Facts
         of={{
           ...(slow && {
-            Took: <b>{duration(slow.ms)}</b>, User: <a href={href('users', slow.user)}>{userName(slow.user)}</a>,
-            Rows: count(slow.rows), Ended: slow.end,
+            Duration: <b>{duration(slow.ms)}</b>, User: <a href={href('users', slow.user)}>{userName(slow.user)}</a>,
+            Rows: count(slow.rows), Result: slow.end,
           }),
-          When: <Moment at={new Date(timestamp)} />, Level: level.toLowerCase(), Part: target,
+          Time: <Moment at={new Date(timestamp)} />, Level: level.toLowerCase(), Component: target,
         }}
       />
     </Panel>
@@ -88,8 +88,8 @@ export default function Logs() {
     <Page
       title="Server log" follows tools={(
         <>
-          <Filter label="Filter lines" value={typed} set={setTyped} />
-          <Choice label="Which" of={levels} value={shown} set={setShown} />
+          <Filter label="Filter log" value={typed} set={setTyped} />
+          <Choice label="Level" of={levels} value={shown} set={setShown} />
           <When />
         </>
       )}
@@ -99,10 +99,10 @@ export default function Logs() {
     >
       <States
         of={lines} empty={(
-          <Empty title="No such line">
+          <Empty title="No log entries">
             <p>
-              {typed || shown !== 'all' || route.value.query.size ? 'Nothing in the log is like that.'
-                : 'The server had nothing to say.'}
+              {typed || shown !== 'all' || route.value.query.size ? 'No entries match the filter.'
+                : 'The log is empty.'}
             </p>
           </Empty>
         )}
@@ -114,16 +114,16 @@ export default function Logs() {
               keyOf={({ i }) => String(i)} open={open && String(all.length - all.indexOf(open))}
               hrefOf={({ timestamp }) => keepSpan(href('logs', timestamp))}
               columns={[
-                { title: 'When', show: ({ timestamp }) => <Time timestamp={timestamp} /> },
+                { title: 'Time', show: ({ timestamp }) => <Time timestamp={timestamp} /> },
                 {
                   title: 'Level',
                   show: ({ level }) => <span class={colours[level] ?? 'quiet'}>{level.toLowerCase()}</span>,
                 },
-                { title: 'Part', spare: true, show: ({ target }) => <span class="quiet">{target}</span> },
+                { title: 'Component', spare: true, show: ({ target }) => <span class="quiet">{target}</span> },
                 { title: 'Message', wide: true, show: (line) => <Message line={line} /> },
               ]}
             />
-            {all.length === MOST && <p class="quiet">The newest {count(MOST)} lines</p>}
+            {all.length === MOST && <p class="quiet">Showing the latest {count(MOST)} entries</p>}
           </>
         )}
       </States>

@@ -51,17 +51,17 @@ function Detail({ request }: { request: Request }) {
               {hasPlan(sql) ? 'Explain' : 'Open in SQL'}
             </Button>
           </div>
-          {sql.includes('?') && <p class="quiet">? stands for each value. The SQL page has a field for it.</p>}
+          {sql.includes('?') && <p class="quiet">Values are shown as ?. Enter them in the SQL editor.</p>}
         </>
       )}
       <Facts
         of={{
           Status: <span class="num">{request.status}</span>, Code: code && <code>{code}</code>,
-          Took: <b>{duration(ms)}</b>,
+          Duration: <b>{duration(ms)}</b>,
           User: user && (isAdmin() ? <a href={href('users', user)}>{userName(user)}</a> : userName(user)),
-          From: request.client_addr && <code>{request.client_addr}</code>,
-          Path: <code>{request.path}</code>, When: <Moment at={at} />, Request: <code>{request.request_id}</code>,
-          Log: isAdmin() && <a href={href('logs') + around}>The server log of that moment</a>,
+          Client: request.client_addr && <code>{request.client_addr}</code>,
+          Path: <code>{request.path}</code>, Time: <Moment at={at} />, Request: <code>{request.request_id}</code>,
+          Log: isAdmin() && <a href={href('logs') + around}>View server log</a>,
         }}
       />
     </Panel>
@@ -87,7 +87,7 @@ export default function Requests() {
       title="Requests" follows tools={(
         <>
           <Filter label="Filter by user or text" value={typed} set={setTyped} />
-          <Choice label="Which" of={kinds} value={kind} set={setKind} />
+          <Choice label="Status" of={kinds} value={kind} set={setKind} />
           <When />
         </>
       )}
@@ -99,8 +99,8 @@ export default function Requests() {
     >
       <States
         of={requests} empty={(
-          <Empty title={typed || kind !== 'all' ? 'No such request' : 'No requests yet'}>
-            <p>Failed and slow requests are kept longest. The list begins anew when the server is restarted.</p>
+          <Empty title={typed || kind !== 'all' ? 'No matching requests' : 'No requests yet'}>
+            <p>Failed and slow requests are kept longest. The list is cleared when the server restarts.</p>
           </Empty>
         )}
       >
@@ -110,7 +110,7 @@ export default function Requests() {
               label="Requests" rows={all} keyOf={(request) => request.request_id} open={id}
               hrefOf={(request) => keepSpan(href('requests', request.request_id))}
               columns={[
-                { title: 'When', show: (request) => <Ago at={request.ended_at} /> },
+                { title: 'Time', show: (request) => <Ago at={request.ended_at} /> },
                 {
                   title: 'User', spare: true,
                   show: ({ user_id: user }) => (user === null ? <span class="quiet">none</span> : userName(user)),
@@ -118,7 +118,7 @@ export default function Requests() {
                 {
                   title: 'Status', show: ({ status }) => <span class={status < 400 ? 'quiet' : 'bad'}>{status}</span>,
                 },
-                { title: 'Took', number: true, sort: (r) => r.duration_ms, show: (r) => duration(r.duration_ms) },
+                { title: 'Duration', number: true, sort: (r) => r.duration_ms, show: (r) => duration(r.duration_ms) },
                 {
                   title: 'Statement', wide: true, show: ({ sql, path, error }) => (
                     <span title={[error, sql ?? path].filter(Boolean).join('\n')}>
@@ -128,7 +128,7 @@ export default function Requests() {
                 },
               ]}
             />
-            {all.length === MOST && <p class="quiet">The newest {count(MOST)} requests</p>}
+            {all.length === MOST && <p class="quiet">Showing the latest {count(MOST)} requests</p>}
           </>
         )}
       </States>

@@ -22,8 +22,8 @@ interface Setting {
   category: string;
 }
 
-const themes: Record<Theme, string> = { system: 'As the system', light: 'Light', dark: 'Dark' };
-const zones = { utc: 'UTC', here: 'This machine’s' };
+const themes: Record<Theme, string> = { system: 'System', light: 'Light', dark: 'Dark' };
+const zones = { utc: 'UTC', here: 'Local' };
 
 const isChanged = ({ value, default_value: usual }: Setting) => value !== usual;
 
@@ -36,11 +36,11 @@ function toToml({ name, value }: Setting): string {
 
 function Yours() {
   return (
-    <section class="yours" aria-label="Yours">
-      <span>Colours <Choice label="Colours" value={theme.value} set={(to) => (theme.value = to)} of={themes} /></span>
+    <section class="yours" aria-label="Preferences">
+      <span>Theme <Choice label="Theme" value={theme.value} set={(to) => (theme.value = to)} of={themes} /></span>
       <span>
-        Times <Choice
-          label="Times" of={zones} value={localTime.value ? 'here' : 'utc'}
+        Time zone <Choice
+          label="Time zone" of={zones} value={localTime.value ? 'here' : 'utc'}
           set={(to) => (localTime.value = to === 'here')}
         />
       </span>
@@ -61,9 +61,9 @@ function Detail({ setting }: { setting: Setting }) {
         }}
       />
       <section>
-        <h2>To change it</h2>
+        <h2>How to change</h2>
         <p class="quiet">
-          In the server’s configuration file{variable && ', or by the variable'}. It takes effect at the next start.
+          Edit the configuration file{variable && ' or set the variable'}, then restart the server.
         </p>
         <Copied text={toToml(setting)} label="Configuration" />
       </section>
@@ -86,7 +86,7 @@ export default function Settings() {
           const changed = counted(all.filter(isChanged).length, 'setting');
           return (
             <Table
-              label="Settings of the server" rows={all.filter(fits)} keyOf={({ name }) => name} open={open}
+              label="Server settings" rows={all.filter(fits)} keyOf={({ name }) => name} open={open}
               hrefOf={({ name }) => href('settings', name)}
               group={(one) => (isChanged(one) ? `Changed: ${changed}` : one.category)}
               columns={[
@@ -97,7 +97,7 @@ export default function Settings() {
                     <code class={isChanged(one) ? undefined : 'quiet'} title={one.value}>{one.value}</code>,
                 },
                 {
-                  title: 'Meaning', wide: true, spare: true,
+                  title: 'Description', wide: true, spare: true,
                   show: ({ description }) => <span class="quiet" title={description}>{description}</span>,
                 },
               ]}

@@ -15,7 +15,7 @@ export function Copied({ text, label = 'SQL' }: { text: string; label?: string }
   return (
     <div class="copied">
       <pre tabIndex={0} aria-label={label}>
-        {unturned(text.slice(0, SHOWN_CHARS))}{rest > 0 && `… and ${rest.toLocaleString('en')} characters more`}
+        {unturned(text.slice(0, SHOWN_CHARS))}{rest > 0 && `… and ${rest.toLocaleString('en')} more characters`}
       </pre>
       <Copy text={text} />
     </div>
@@ -54,7 +54,7 @@ export function Act({ title, sql, params, run, danger, wide, name, done, close, 
       }}
     >
       {children}
-      {name && <Field label={`Type ${name} to go on`} placeholder={name} value={typed} set={setTyped} />}
+      {name && <Field label={`Type ${name} to confirm`} placeholder={name} value={typed} set={setTyped} />}
       {sql && <Copied text={sql} />}
     </Form>
   );

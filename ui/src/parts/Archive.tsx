@@ -36,8 +36,8 @@ WHERE namespace_id || '.' || table_name = $1 ORDER BY 5 DESC LIMIT ${FILES_MAX}`
 const sum = (all: File[], what: 'rows' | 'bytes') => all.reduce((n, one) => n + Number(one[what]), 0);
 
 const acts = {
-  Flush: { word: 'FLUSH', about: 'A job moves the rows that are in the hot store into files.' },
-  Compact: { word: 'COMPACT', about: 'A job merges small files, and drops rows that were replaced or deleted.' },
+  Flush: { word: 'FLUSH', about: 'Starts a job that moves rows from the hot store into archive files.' },
+  Compact: { word: 'COMPACT', about: 'Starts a job that merges small files and drops replaced or deleted rows.' },
 };
 
 interface Column {
@@ -73,8 +73,8 @@ function FileValues({ table, file, close }: { table: string; file: File; close: 
               label="Values" rows={all.filter(({ column_id: id }) => known[id])} keyOf={({ column_name: name }) => name}
               columns={[
                 { title: 'Column', show: ({ column_name: name }) => name },
-                { title: 'Least', show: (one) => <Shown value={known[one.column_id]!.min} type={one.data_type} /> },
-                { title: 'Greatest', show: (one) => <Shown value={known[one.column_id]!.max} type={one.data_type} /> },
+                { title: 'Min', show: (one) => <Shown value={known[one.column_id]!.min} type={one.data_type} /> },
+                { title: 'Max', show: (one) => <Shown value={known[one.column_id]!.max} type={one.data_type} /> },
                 { title: 'NULLs', number: true, show: ({ column_id: id }) => count(known[id]!.null_count) },
               ]}
             />
@@ -97,7 +97,7 @@ export function Archive({ name }: { name: string }) {
         {(Object.keys(acts) as (keyof typeof acts)[]).map((one) =>
           <Button key={one} onClick={() => setAct(one)}>{one}</Button>)}
       </header>
-      <States of={found} empty={<p class="quiet">None: all rows are in the hot store.</p>}>
+      <States of={found} empty={<p class="quiet">No archived rows. All rows are in the hot store.</p>}>
         {(all) => (
           <>
             <p class="quiet">
@@ -107,14 +107,14 @@ export function Archive({ name }: { name: string }) {
             <Table
               label="Files" rows={all} keyOf={({ scope, path }) => `${scope}/${path}`}
               columns={[
-                { title: 'Written', show: (one) => <Ago at={new Date(Number(one.created))} /> },
+                { title: 'Created', show: (one) => <Ago at={new Date(Number(one.created))} /> },
                 ...(all[0]!.scope === 'shared' ? [] : [{ title: 'User', show: (one: File) => userName(one.scope) }]),
                 { title: 'Rows', number: true, show: ({ rows }) => count(+rows), sort: ({ rows }) => +rows },
                 { title: 'Size', number: true, show: (one) => bytes(+one.bytes), sort: (one) => +one.bytes },
                 {
                   title: 'File', wide: true, spare: true,
                   show: (one) => (
-                    <button type="button" class="text" title="What is in it" onClick={() => look(one)}>
+                    <button type="button" class="text" title="Show column statistics" onClick={() => look(one)}>
                       <code>{one.path}</code>
                     </button>
                   ),

@@ -14,7 +14,7 @@ export function Curve({ label, points, show }: {
   const [place, setPlace] = useState<number>();
   const known = points.filter(({ value }) => value !== null) as { at: number; value: number }[];
   if (known.length < 2) {
-    return <p class="curve quiet">The first figures come within ten seconds.</p>;
+    return <p class="curve quiet">Collecting metrics…</p>;
   }
   const first = beginOf(known);
   const last = known.at(-1)!;
@@ -40,7 +40,7 @@ export function Curve({ label, points, show }: {
       <div>
         <svg
           viewBox={`0 0 ${WIDTH} ${HEIGHT}`} preserveAspectRatio="none" role="img"
-          aria-label={`${label}, the last ${duration(span)}: ${show(last.value)} now, ${show(most)} at most`}
+          aria-label={`${label}, last ${duration(span)}: current ${show(last.value)}, maximum ${show(most)}`}
         >
           <path class="before" d={`M0 ${HEIGHT}H${begin}`} />
           <path class="area" d={`${line}V${HEIGHT}H${begin}Z`} />

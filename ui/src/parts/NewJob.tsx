@@ -13,19 +13,19 @@ export type Task = 'flush' | 'compact' | 'backup' | 'restore';
 export const tasks: Record<Task, { title: string; about: ComponentChildren }> = {
   flush: {
     title: 'Flush',
-    about: 'Moves rows from the hot store into compressed files. They can be read as before.',
+    about: 'Moves rows from the hot store into compressed files. The rows remain readable.',
   },
   compact: {
     title: 'Compact',
-    about: 'Joins small archived files and leaves out what was deleted, so that reading is quicker.',
+    about: 'Merges small archive files and removes deleted rows, which speeds up reads.',
   },
   backup: {
     title: 'Back up',
-    about: 'Copies everything as it is at this moment, into a new folder. The server goes on serving.',
+    about: 'Copies a snapshot of the data into a new directory. The server stays online.',
   },
   restore: {
     title: 'Restore',
-    about: 'Puts a backup in the place of what is there now. Whatever was written since the backup is lost.',
+    about: 'Replaces the current data with a backup. Changes made since the backup are lost.',
   },
 };
 
@@ -83,31 +83,31 @@ export function NewJob({ task, from, folder = 'backups', done, close }: {
       {copies ? (
         <>
           <Select
-            label="What" value={what} set={setWhat} of={{
+            label="Scope" value={what} set={setWhat} of={{
               '': 'Everything',
               ...(task === 'restore' && { [ALL_OF_USER]: 'All rows of one user' }),
               ...named(backedUp),
             }}
           />
-          {isTheirs && <Field label="Whose rows" value={typed} set={setTyped} hint={error} />}
+          {isTheirs && <Field label="User" value={typed} set={setTyped} hint={error} />}
           {storages.value && storages.value.length > 0 && (
             <Select
-              label="Where" value={storage} set={setStorage}
-              of={{ '': 'This machine', ...named(storages.value.map(({ storage_id: id }) => id)) }}
+              label="Storage" value={storage} set={setStorage}
+              of={{ '': 'Local disk', ...named(storages.value.map(({ storage_id: id }) => id)) }}
             />
           )}
           <Field
-            label="Folder" value={path} set={setPath}
-            hint={storage ? 'In the storage' : 'From the root, or beside the data directory'}
+            label="Directory" value={path} set={setPath}
+            hint={storage ? 'A path in the storage' : 'Absolute, or relative to the backup directory'}
           />
           {task === 'restore' && (
             <Field
-              label="To the moment, UTC" value={moment} set={setMoment}
-              hint="Empty: that of the backup. With a schedule for any moment also a later one, as 2026-01-31 11:59"
+              label="Point in time (UTC)" value={moment} set={setMoment}
+              hint="Optional, such as 2026-01-31 11:59. Requires a schedule with point-in-time restore."
             />
           )}
         </>
-      ) : <Select label="Table" value={what} set={setWhat} of={{ '': 'Choose one', ...named(archived) }} />}
+      ) : <Select label="Table" value={what} set={setWhat} of={{ '': 'Select a table', ...named(archived) }} />}
     </Act>
   );
 }

@@ -2,7 +2,7 @@
 export function Progress({ percent }: { percent: number }) {
   return (
     <span class="progress num">
-      <progress max={100} value={percent} aria-label="How far it is" />
+      <progress max={100} value={percent} aria-label="Progress" />
       {percent} %
     </span>
   );

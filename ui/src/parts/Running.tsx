@@ -32,7 +32,7 @@ export function Running({ of: statements }: { of: Loaded<Statement[]> }) {
           title="Kill statement" danger sql={`KILL QUERY '${killing.query_id}'`} done={statements.again}
           close={() => kill(undefined)}
         >
-          <p>{userName(killing.user_id)} receives an error that reports the cancellation.</p>
+          <p>{userName(killing.user_id)} will receive a cancellation error.</p>
         </Act>
       )}
     </>

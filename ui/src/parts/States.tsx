@@ -16,8 +16,8 @@ export function Trouble({ error, again }: { error: Error; again?: () => void }) 
   const { code, sqlstate, requestId, hint } = error as Partial<KalamError>;
   if (code === 'PERMISSION_DENIED' || sqlstate === '42501') {
     return (
-      <Empty title="This is not for your account">
-        <p>{error.message}.{!isAdmin() && ' Somebody with the role dba can help.'}</p>
+      <Empty title="Access denied">
+        <p>{error.message}.{!isAdmin() && ' Contact a user with the dba role.'}</p>
       </Empty>
     );
   }

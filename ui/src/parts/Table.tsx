@@ -95,7 +95,7 @@ export function Table<T>({ label, columns, rows, keyOf, hrefOf, open, group, wet
 export function Panel({ title, back, children }: { title: string; back: string; children: ComponentChildren }) {
   const heading = useRef<HTMLHeadingElement>(null);
   useEffect(() => heading.current!.focus(), [title]);
-  useKeys('Detail', [{ keys: 'Escape', does: 'Close it', run: () => go(back) }]);
+  useKeys('Detail', [{ keys: 'Escape', does: 'Close panel', run: () => go(back) }]);
   return (
     <aside class="panel" aria-label={title}>
       <header>

@@ -61,7 +61,7 @@ export function Value({ column, text, note, href, close }: ValueProps) {
         </pre>
         <p class="acts">
           {text !== null && <Button icon="copy" onClick={() => void copyText(text)}>Copy</Button>}
-          {href && <a class="button" href={href} target="_blank" rel="noreferrer">Open the file</a>}
+          {href && <a class="button" href={href} target="_blank" rel="noreferrer">Open file</a>}
           {href && <a class="button" href={href} download={file?.name}>Download</a>}
         </p>
       </div>

@@ -46,9 +46,9 @@ function Between({ close }: { close: () => void }) {
   const [last, setLast] = useState(written(to));
   const at = (text: string) => (text ? new Date(`${text}Z`) : undefined);
   return (
-    <Form title="Between" action="Show" send={() => choose({ from: at(first), to: at(last) })} close={close}>
-      <Field label="From, UTC" type="datetime-local" step={1} value={first} set={setFirst} />
-      <Field label="To, UTC" type="datetime-local" step={1} value={last} set={setLast} hint="Empty: until now" />
+    <Form title="Custom range" action="Show" send={() => choose({ from: at(first), to: at(last) })} close={close}>
+      <Field label="From (UTC)" type="datetime-local" step={1} value={first} set={setFirst} />
+      <Field label="To (UTC)" type="datetime-local" step={1} value={last} set={setLast} hint="Defaults to now" />
     </Form>
   );
 }
@@ -71,7 +71,7 @@ export function When() {
       <Menu
         title={title} icon="jobs" items={[
           since('Last 15 minutes', 15 * MINUTE_MS), since('Last hour', HOUR_MS), since('Last day', 24 * HOUR_MS),
-          { title: 'Between…', run: () => ask(true) },
+          { title: 'Custom range…', run: () => ask(true) },
         ]}
       />
       {!any && <Button bare icon="close" onClick={() => choose({})}>Any time</Button>}

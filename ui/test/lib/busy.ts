@@ -35,7 +35,7 @@ async function archive(server: Server, root: Client, faults: boolean): Promise<v
     BACKUP DATABASE TO 'backups/monday'`);
   if (faults) {
     rmSync(attic, { recursive: true });
-    writeFileSync(attic, 'not a folder any more');
+    writeFileSync(attic, 'not a directory');
     await root.all("STORAGE FLUSH TABLE shop.visits; RESTORE DATABASE museum FROM 'backups/monday'");
   }
 }

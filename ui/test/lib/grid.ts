@@ -18,6 +18,6 @@ export async function write(page: Page, old: string, text: string): Promise<void
 /** Saves the pending edits, and waits until the confirmation dialog has closed. */
 export async function send(page: Page): Promise<void> {
   await page.keyboard.press('Control+s');
-  await page.getByRole('dialog').getByRole('button', { name: /^Write/ }).click();
+  await page.getByRole('dialog').getByRole('button', { name: /^Save/ }).click();
   await page.getByRole('dialog').waitFor({ state: 'detached' });
 }

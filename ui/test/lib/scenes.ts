@@ -100,7 +100,7 @@ export const scenes: Record<string, Scene> = {
     address: 'data/chat.messages/structure', prepare: (page) => page.getByText('CREATE TABLE').waitFor(),
   },
   'data-empty': { address: 'data/chat.unread', prepare: (page) => page.getByText('You have no rows here').waitFor() },
-  'data-missing': { address: 'data/no.where', prepare: (page) => page.getByText('There is no table').waitFor() },
+  'data-missing': { address: 'data/no.where', prepare: (page) => page.getByText('Table no.where not found').waitFor() },
   'agents-new': {
     address: 'agents',
     async prepare(page) {
@@ -117,8 +117,8 @@ export const scenes: Record<string, Scene> = {
       await page.getByText('asdf').waitFor();
     },
   },
-  palette: { address: 'sql', prepare: press('Control+K', 'Go to, or do') },
-  keys: { address: 'data/shop.orders', prepare: press('?', 'Keys') },
+  palette: { address: 'sql', prepare: press('Control+K', 'Command palette') },
+  keys: { address: 'data/shop.orders', prepare: press('?', 'Keyboard shortcuts') },
 };
 
 const openFirst = (table: string, button: string) => async (page: Page) => {
@@ -131,11 +131,11 @@ export const busyScenes: Record<string, Scene> = {
   'overview-busy': { address: 'overview', prepare: (page) => page.getByText('Failed jobs').waitFor() },
   'live-one': { address: 'live', prepare: openFirst('Live queries', 'Open in SQL') },
   'topics-groups': {
-    address: 'topics/chat.events/groups/search', prepare: (page) => page.getByText('Last moved').waitFor(),
+    address: 'topics/chat.events/groups/search', prepare: (page) => page.getByText('Last updated').waitFor(),
   },
-  'topics-letter': { address: 'topics/chat.failed', prepare: openFirst('Messages', 'Send again') },
+  'topics-letter': { address: 'topics/chat.failed', prepare: openFirst('Messages', 'Republish') },
   'jobs-failed': { address: 'jobs?failed', prepare: (page) => page.getByText('museum').first().waitFor() },
   'storage-busy': { address: 'storage', prepare: (page) => page.getByText('unreachable').waitFor() },
-  'users-one': { address: 'users/ada', prepare: (page) => page.getByText('Rows of their own').waitFor() },
+  'users-one': { address: 'users/ada', prepare: (page) => page.getByText('Storage usage').waitFor() },
   'logs-slow': { address: 'logs', prepare: (page) => page.getByRole('button', { name: 'Slow statements' }).click() },
 };

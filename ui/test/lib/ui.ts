@@ -69,7 +69,7 @@ export async function open(server: Server, { expected, address = '', ...look }: 
   page.on('console', (message) => message.type() === 'error' && blame(message.text()));
   page.on('pageerror', (error) => blame(String(error.stack)));
   page.on('request', (request) => request.url().startsWith(server.url) || /^(data|blob):/.test(request.url()) ||
-    blame(`asks ${request.url()}`));
+    blame(`requested ${request.url()}`));
   await page.goto(`${server.url}/ui/#/${address}`);
   return { page, check: () => assert.deepEqual(faults, []) };
 }
@@ -93,7 +93,7 @@ export async function enter(server: Server, address = '', who: Who = {}): Promis
   const ui = await open(server, look);
   const { page } = ui;
   await page.goto(`${server.url}/ui/#/${address}`);
-  await page.getByLabel('Name').fill(user);
+  await page.getByLabel('Username').fill(user);
   await page.getByLabel('Password').fill(PASSWORD);
   await page.getByRole('button', { name: 'Log in' }).click();
   await page.getByRole('button', { name: 'Log in' }).waitFor({ state: 'detached' });

@@ -45,7 +45,7 @@ export class LiveQueryDescriptorError extends Error {
 export function createLiveQueryDescriptor<T = RowData>(input: LiveQueryDescriptorInput<T>): LiveQueryDescriptor<T> {
   const subscriptionSql = (input.subscriptionSql ?? input.sourceSql).trim();
   if (!subscriptionSql) {
-    throw new LiveQueryDescriptorError('A live query needs a SELECT');
+    throw new LiveQueryDescriptorError('a live query needs a SELECT');
   }
   return { projection: {}, ...input, sourceSql: input.sourceSql.trim(), subscriptionSql };
 }
@@ -57,7 +57,7 @@ export function parseLiveOrderBy(orderBy: string): LiveProjectionOrder[] {
   return orderBy.split(',').map((term) => term.trim()).filter(Boolean).map((term) => {
     const [, column, direction = 'asc'] = COLUMN.exec(term) ?? [];
     if (!column) {
-      throw new LiveQueryDescriptorError(`Not a column to sort by: ${term}`);
+      throw new LiveQueryDescriptorError(`invalid sort column: ${term}`);
     }
     return { column, direction: direction.toLowerCase() as LiveProjectionDirection };
   });
@@ -70,7 +70,7 @@ export function parseLiveOrderBy(orderBy: string): LiveProjectionOrder[] {
 export function normalizeLiveSql(sql: string, limit?: number): NormalizedLiveSql {
   const sourceSql = sql.trim().replace(/[;\s]+$/, '');
   if (!/^(select|with|execute)\b/i.test(sourceSql)) {
-    throw new LiveQueryDescriptorError('A live query needs a SELECT');
+    throw new LiveQueryDescriptorError('a live query needs a SELECT');
   }
   const tableName = /\bfrom\s+([\w$".]+)/i.exec(sourceSql)?.[1]?.replaceAll('"', '');
   return { sourceSql, subscriptionSql: sourceSql, tableName, projection: { limit } };

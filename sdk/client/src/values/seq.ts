@@ -15,7 +15,7 @@ export class SeqId {
     const raw = value instanceof SeqId ? value.value : value;
     const n = typeof raw === 'bigint' ? raw : toBigInt(raw);
     if (n === null) {
-      throw new TypeError(`Not a _seq: ${String(value)}`);
+      throw new TypeError(`not a _seq: ${String(value)}`);
     }
     return new SeqId(n);
   }

@@ -303,7 +303,7 @@ enum kl_rc kl__pg_call_size_pretty(struct kl__pg_call *f) {
     double size;
     size_t unit = 0;
     if (!kl_parse_double(text_at(f, 0), &size) || !(size > -1e19 && size < 1e19)) {
-        return kl_fail(f->err, KL_E_TYPE, "pg_size_pretty takes a number of bytes");
+        return kl_fail(f->err, KL_E_TYPE, "argument of pg_size_pretty must be a number of bytes");
     }
     double amount = size < 0 ? -size : size;
     for (; unit + 1 < KL_LEN(units) && amount >= 10239.5; unit++) {

@@ -352,7 +352,7 @@ static void add_foreign_keys(struct kl__pg_catalog *c, const struct kl__pg_objec
 }
 
 static enum kl_rc check_room(const struct kl__pg_catalog *c, struct kl_err *err) {
-    return c->failed ? kl_fail(err, KL_E_TOO_LARGE, "pg_catalog is larger than the memory of one query") : KL_OK;
+    return c->failed ? kl_fail(err, KL_E_TOO_LARGE, "pg_catalog exceeds the memory limit of a query") : KL_OK;
 }
 
 enum kl_rc kl__pg_list_objects(struct kl__pg_catalog *c, struct kl_err *err) {

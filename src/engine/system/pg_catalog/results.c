@@ -31,7 +31,7 @@ static enum kl_rc begin_result(struct kl_sink *s, const struct kl_sink_col *cols
     c->result.row = KL_ARENA_ARRAY(&c->arena, struct kl_val, n + 1);
     c->result.n_cols = n;
     if (shown == NULL || c->result.types == NULL || c->result.row == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the query is larger than its memory");
+        return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
     }
     for (size_t i = 0; i < n; i++) {
         shown[i] = cols[i];
@@ -82,7 +82,7 @@ static enum kl_rc name_value(struct kl__pg_catalog *c, struct kl_type type, stru
     }
     *v = kl_val_str(array ? v->type : KL_T_TEXT, kl_arena_dup(&c->result.arena, kl_buf_view(&text)));
     if (rc == KL_OK && (v->s == NULL || text.failed)) {
-        rc = kl_fail(err, KL_E_TOO_LARGE, "a row is larger than the memory of one query");
+        rc = kl_fail(err, KL_E_TOO_LARGE, "row exceeds the memory limit of a query");
     }
     kl_buf_deinit(&text);
     return rc;

@@ -212,7 +212,7 @@ const oneTable: Record<string, (d: Draw, t: From) => string> = {
     return d.r.chance(0.3) ? `(${arm(page)}) UNION ALL (${arm(page)}) ${page}` :
       `${arm()} ${d.r.pick(['UNION', 'UNION', 'UNION ALL', 'UNION ALL', 'EXCEPT', 'INTERSECT'])} ${arm()} ${page}`;
   },
-  'beside a subquery': (d, t) => {
+  'compared with a subquery': (d, t) => {
     const [u, time] = [new From(d, t.table, 'u'), columnOf(t.table, 'time').name];
     return `SELECT ${t.list()} FROM ${t} ${where(d.r.pick([
       `t.${time} ${d.r.pick(['<', '>'])} (SELECT u.${time} FROM ${u} WHERE ${u.one()})`,
@@ -254,7 +254,7 @@ const twoTables: Record<string, (d: Draw, p: From, c: From, on: string, ref: str
     return `SELECT ${p.list()}, l.child, l.at FROM ${p} ${join} ${where(p.conditions())}
       ORDER BY ${d.r.pick([p.order(), 'l.at DESC NULLS LAST, p.id'])}, l.child ${limit(d)}`;
   },
-  'last child, other ways': (d, p, c, on, ref) => {
+  'last child without lateral': (d, p, c, on, ref) => {
     const [time, u] = [columnOf(c.table, 'time').name, new From(d, c.table, 'u')];
     const same = `${ref.replace('c.', 'u.')} = ${ref}`;
     const [join, ...more] = d.r.pick([
@@ -352,7 +352,7 @@ const manyTables: Record<string, (d: Draw, all: ReturnType<typeof whole>) => str
         AND ${c.col('time')} > ${m.col('time')} WHERE ${person(m)} = ${me} GROUP BY 1`,
     ]);
   },
-  'several figures': (d, { p, c, m, person, me }) => `SELECT ${[p, c, m].map((f, i) =>
+  'several counts': (d, { p, c, m, person, me }) => `SELECT ${[p, c, m].map((f, i) =>
     `(SELECT count(*) FROM ${f} ${where(`${person(f)} = ${me}`, f.filters())}) AS n${i}`).join(', ')}`,
   'views': (d, { p, c, parent }) => {
     const [live, summary] = [{ ...c.table, name: 'live' }, { ...p.table, name: 'summary' }];

@@ -33,7 +33,7 @@ export function Said({ text }: { text: string }) {
 export function RowName({ row: { tableName, key } }: { row: Pick<ChangedRow, 'tableName' | 'key'> }) {
   return (
     <span class="agent-row">
-      <span class="quiet">{tableName ?? 'a dropped table'}</span> <Said text={Object.values(key ?? {}).join(', ')} />
+      <span class="quiet">{tableName ?? 'dropped table'}</span> <Said text={Object.values(key ?? {}).join(', ')} />
     </span>
   );
 }
@@ -109,10 +109,10 @@ export function Diff({ agents, changeId }: { agents: Agents; changeId: string })
   const found = useLoad((signal) => agents.rowsOf(changeId, { signal }), [changeId]);
   const [most, setMost] = useState(ROWS);
   return (
-    <States of={found} empty={<p class="quiet">Its rows are no longer kept.</p>}>
+    <States of={found} empty={<p class="quiet">The rows of this change are no longer available.</p>}>
       {(rows) => (
         <>
-          <ul class="agent-diff" aria-label="Rows, before and after">
+          <ul class="agent-diff" aria-label="Changed rows">
             {rows.slice(0, most).map((row, i) => <Row key={i} row={row} />)}
           </ul>
           {rows.length > most && (

@@ -18,11 +18,11 @@ function linesFor(secret: string): Record<string, [string, string]> {
   return {
     'Claude Code': ['Run this in a terminal.',
       `claude mcp add --transport http kalam ${url} --header "Authorization: ${header}"`],
-    'Claude Desktop': ['Put this into claude_desktop_config.json; it needs the program kalam.', json('mcpServers',
+    'Claude Desktop': ['Add this to claude_desktop_config.json. Requires the kalam CLI.', json('mcpServers',
       { command: 'kalam', args: ['mcp', '-u', base], env: { KALAMDB_TOKEN: secret } })],
-    Cursor: ['Put this into ~/.cursor/mcp.json.', json('mcpServers')],
-    'VS Code': ['Put this into your mcp.json.', json('servers')],
-    Others: ['Any MCP client takes an address and a header.', `${url}\nAuthorization: ${header}`],
+    Cursor: ['Add this to ~/.cursor/mcp.json.', json('mcpServers')],
+    'VS Code': ['Add this to your mcp.json.', json('servers')],
+    Others: ['Configure your MCP client with this URL and header.', `${url}\nAuthorization: ${header}`],
   };
 }
 
@@ -31,15 +31,15 @@ function Secret({ secret, close }: { secret: string; close: () => void }) {
   const [program, setProgram] = useState(Object.keys(lines)[0]!);
   const [where, text] = lines[program]!;
   return (
-    <Dialog title="The token is ready" wide close={close}>
+    <Dialog title="Token created" wide close={close}>
       <div class="act">
-        <p><strong>Copy the secret now.</strong> It is shown this once: the server keeps only its hash.</p>
+        <p><strong>Copy the secret now.</strong> It is shown only once, because the server stores only its hash.</p>
         <Copied text={secret} label="Secret" />
         <div class="agent-clients">
           <Choice label="Client" of={named(Object.keys(lines))} value={program} set={setProgram} />
         </div>
         <p class="quiet">{where}</p>
-        <Copied text={text} label={`For ${program}`} />
+        <Copied text={text} label={`Configuration for ${program}`} />
         <div class="buttons"><Button main onClick={close}>Done</Button></div>
       </div>
     </Dialog>
@@ -73,13 +73,13 @@ export function NewToken({ user, close }: { user?: string; close: () => void }) 
       <div class="agent-fields">
         <Field label="Name" autofocus placeholder="assistant" value={name} set={setName} />
         <Select
-          label="Ends after" value={expires} set={setExpires}
+          label="Expires after" value={expires} set={setExpires}
           of={named(['1 hour', '1 day', '7 days', '30 days', '90 days', '365 days'])}
         />
         <Field label="Namespace" value={space} set={setSpace} proposals={spaces} />
       </div>
       <fieldset class="agent-scopes">
-        <legend>The agent may</legend>
+        <legend>Permissions</legend>
         {offered.map((one) => (
           <label key={one}>
             <input
@@ -91,8 +91,10 @@ export function NewToken({ user, close }: { user?: string; close: () => void }) 
         ))}
       </fieldset>
       <div class="agent-fields">
-        <Field label="Rows read an hour" type="number" min={1} placeholder="any" value={reads} set={setReads} />
-        <Field label="Rows changed an hour" type="number" min={1} placeholder="any" value={writes} set={setWrites} />
+        <Field label="Rows read per hour" type="number" min={1} placeholder="No limit" value={reads} set={setReads} />
+        <Field
+          label="Rows changed per hour" type="number" min={1} placeholder="No limit" value={writes} set={setWrites}
+        />
       </div>
     </Act>
   );

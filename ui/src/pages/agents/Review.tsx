@@ -21,7 +21,7 @@ export function Waiting({ pending, busy, keep, undoAll }: {
         <section key={tokenId} class="agent-waiting" aria-label={`Changes by ${tokenName}`}>
           <div>
             <h2>{counted(changes, 'change')} by <Said text={tokenName} /></h2>
-            <p class="quiet num">{counted(rows, 'row')} · the last one <Ago at={lastAt} /></p>
+            <p class="quiet num">{counted(rows, 'row')} · last change <Ago at={lastAt} /></p>
           </div>
           <div class="acts">
             <Button icon="undo" disabled={busy} onClick={() => undoAll(tokenId)}>Undo all</Button>
@@ -44,18 +44,17 @@ export function Outcome({ undone: { changeId, rows }, busy, undo, dismiss }: {
   const skipped = rows.filter(({ outcome }) => outcome === 'skipped');
   const back = rows.length - skipped.length;
   return (
-    <section class="agent-outcome" aria-label="Outcome">
+    <section class="agent-outcome" aria-label="Undo result">
       <header>
         <h2 tabIndex={-1} ref={heading}>
-          {back === 0 ? 'Nothing was undone' : back === 1 ? '1 row is as it was before'
-            : `${count(back)} rows are as they were before`}
+          {back === 0 ? 'Nothing was undone' : `${counted(back, 'row')} reverted`}
         </h2>
-        {changeId && <Button disabled={busy} onClick={() => undo(changeId)}>Take that back</Button>}
+        {changeId && <Button disabled={busy} onClick={() => undo(changeId)}>Redo</Button>}
         <Button icon="close" bare onClick={dismiss}>Close</Button>
       </header>
       {skipped.length > 0 && (
         <>
-          <p>{counted(skipped.length, 'row')} {skipped.length === 1 ? 'was' : 'were'} left alone:</p>
+          <p>{counted(skipped.length, 'row')} {skipped.length === 1 ? 'was' : 'were'} skipped:</p>
           <ul class="plain">
             {skipped.slice(0, SKIPPED_MAX).map((row, i) => (
               <li key={i}><RowName row={row} /> <Said text={row.detail ?? ''} /></li>

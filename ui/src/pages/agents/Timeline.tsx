@@ -53,13 +53,13 @@ function statementsOf({ arguments: text }: Call): string[] {
 
 /** For each tool: its icon, the phrase for a successful call, and the verb phrase for a failed call. */
 const tools = new Map<string, [IconName, string, string]>([
-  ['schema', ['table', 'looked at the tables', 'look at a table']],
+  ['schema', ['table', 'read the schema', 'read the schema']],
   ['query', ['view', 'read', 'read']],
   ['search', ['find', 'searched', 'search']],
   ['watch', ['live', 'waited for a change', 'watch']],
   ['write', ['edit', 'wrote', 'write']],
-  ['undo', ['undo', 'asked for an undo', 'undo']],
-  ['define', ['plan', 'changed a definition', 'change a definition']],
+  ['undo', ['undo', 'requested an undo', 'undo']],
+  ['define', ['plan', 'changed the schema', 'change the schema']],
   ['topic', ['topics', 'used a topic', 'use a topic']],
   ['stream', ['live', 'used a stream', 'use a stream']],
 ]);
@@ -92,9 +92,9 @@ function Item({ entry: { at, call, change }, opens, isNew, agents, busy, undo }:
   const changeTool = change?.isUndo ? 'undo' : 'write';
   const tool = change ? changeTool : call!.tool;
   const [icon, did, tried] = tools.get(tool) ?? ['sql', `called ${tool}`, `call ${tool}`];
-  const who = (change ?? call)!.tokenName ?? (change!.actor || 'somebody');
+  const who = (change ?? call)!.tokenName ?? (change!.actor || 'unknown');
   const reason = change?.reason ?? call?.reason;
-  const untitled = change?.isUndo ? 'Changes were taken back' : 'No reason given';
+  const untitled = change?.isUndo ? 'Changes undone' : 'No reason given';
   const { text: time, other } = moment(at);
   const { inserted = 0, updated = 0, deleted = 0 } = change ?? {};
   const rows = Object.entries({ added: inserted, changed: updated, deleted }).filter(([, n]) => n > 0);
@@ -111,7 +111,7 @@ function Item({ entry: { at, call, change }, opens, isNew, agents, busy, undo }:
             <span class="quiet">
               <Said text={who} />
               {change ? ` · ${rows.map(([words, n], i) => `${i ? count(n) : counted(n, 'row')} ${words}`).join(', ')}`
-                : <> <Said text={call!.error ? `tried to ${tried}` : did} /></>}
+                : <> <Said text={call!.error ? `failed to ${tried}` : did} /></>}
               {!change && touched > 0 && ` · ${counted(touched, 'row')}`}
               {!change && reason && <> · <Said text={reason} /></>}
               {change && call && (
@@ -128,7 +128,7 @@ function Item({ entry: { at, call, change }, opens, isNew, agents, busy, undo }:
             <>
               {change.undoneBy ? <span class="quiet">undone</span> : (
                 <Button icon={change.isUndo ? 'again' : 'undo'} disabled={busy} onClick={() => undo(change.changeId)}>
-                  {change.isUndo ? 'Take that back' : 'Undo'}
+                  {change.isUndo ? 'Redo' : 'Undo'}
                 </Button>
               )}
               <Button bare icon={isOpen ? 'down' : 'right'} aria-expanded={isOpen} onClick={() => setAsked(!isOpen)}>
@@ -151,7 +151,7 @@ export function Timeline({ entries, tokens, ...acts }: Acts & { entries: Entry[]
   const waiting = entries.filter(({ at, change }) => change && !change.undoneBy && !change.isUndo &&
     change.inserted + change.updated + change.deleted <= OPEN_ROWS &&
     tokens.some(({ tokenId, keptAt }) => tokenId === change.tokenId && +at > +(keptAt ?? 0))).slice(0, OPEN_CHANGES);
-  return entries.length === 0 ? <p class="quiet">Nothing yet. Calls and changes appear here as they happen.</p> : (
+  return entries.length === 0 ? <p class="quiet">No activity yet. Calls and changes will appear here.</p> : (
     <ol class="agent-timeline" aria-label="Activity">
       {entries.map((entry, i) => (
         <Fragment key={entry.id}>

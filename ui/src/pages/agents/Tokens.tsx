@@ -16,7 +16,7 @@ export function Tokens({ tokens, hrefOf }: { tokens: Token[]; hrefOf: (id: strin
   return (
     <nav class="agent-tokens" aria-label="Tokens">
       <h2>Tokens</h2>
-      {tokens.length === 0 && <p class="quiet">None: no agent has access.</p>}
+      {tokens.length === 0 && <p class="quiet">No tokens</p>}
       {tokens.map(({ tokenId, name, scope, usedAt, expiresAt }) => (
         <a key={tokenId} href={hrefOf(tokenId)}>
           <Icon name="key" />
@@ -24,8 +24,8 @@ export function Tokens({ tokens, hrefOf }: { tokens: Token[]; hrefOf: (id: strin
           <span>{scope.map((one) => scopes[one]?.[0].toLowerCase() ?? one).join(', ')}</span>
           {expiresAt && +expiresAt < now ? <span class="bad">expired</span> : (
             <span>
-              {usedAt ? <>used <Ago at={usedAt} /></> : 'not used yet'}
-              {expiresAt && <> · ends in <Until at={expiresAt} /></>}
+              {usedAt ? <>used <Ago at={usedAt} /></> : 'never used'}
+              {expiresAt && <> · expires in <Until at={expiresAt} /></>}
             </span>
           )}
         </a>
@@ -38,19 +38,19 @@ export function Detail({ token, user, back }: { token: Token; user?: string; bac
   const [step, setStep] = useState<Step>();
   const { name, maxReads, maxWrites } = token;
   const named = tokenName(name, user);
-  const budget = (rows: number | null) => (rows ? `${counted(rows, 'row')} an hour` : 'without a limit');
-  const any = { optional: true, hint: 'Empty: no limit' };
+  const budget = (rows: number | null) => (rows ? `${counted(rows, 'row')} per hour` : 'no limit');
+  const any = { optional: true, hint: 'Leave empty for no limit' };
   const change: Step = {
     title: 'Change budget',
     questions: [
-      { name: 'reads', label: 'Rows read an hour', type: 'number', value: String(maxReads ?? ''), ...any },
-      { name: 'writes', label: 'Rows changed an hour', type: 'number', value: String(maxWrites ?? ''), ...any },
+      { name: 'reads', label: 'Rows read per hour', type: 'number', value: String(maxReads ?? ''), ...any },
+      { name: 'writes', label: 'Rows changed per hour', type: 'number', value: String(maxWrites ?? ''), ...any },
     ],
     sql: ({ reads, writes }) => `ALTER TOKEN ${named} SET (${budgetOptions(reads!, writes!)})`,
   };
   const end: Step = {
-    title: 'End token', danger: true, sql: () => `DROP TOKEN ${named}`, then: () => go(back),
-    about: 'The agent loses its access at once. Its calls and changes stay in the list, and can still be undone.',
+    title: 'Revoke token', danger: true, sql: () => `DROP TOKEN ${named}`, then: () => go(back),
+    about: 'The agent loses access immediately. Its activity stays listed, and its changes can still be undone.',
   };
   return (
     <Panel title={name} back={back}>
@@ -61,14 +61,14 @@ export function Detail({ token, user, back }: { token: Token; user?: string; bac
       </ul>
       <Facts
         of={{
-          Reads: budget(maxReads), Changes: budget(maxWrites), Namespace: <code>{token.namespaceId}</code>,
+          Reads: budget(maxReads), Writes: budget(maxWrites), Namespace: <code>{token.namespaceId}</code>,
           Created: <><Moment at={token.createdAt} /> by {token.createdBy}</>, 'Last used': <Ago at={token.usedAt} />,
-          Ends: <Moment at={token.expiresAt} />, Id: <code>{token.tokenId}</code>,
+          Expires: <Moment at={token.expiresAt} />, ID: <code>{token.tokenId}</code>,
         }}
       />
       <div class="acts">
         <Button onClick={() => setStep(change)}>Change budget…</Button>
-        <Button danger onClick={() => setStep(end)}>End token…</Button>
+        <Button danger onClick={() => setStep(end)}>Revoke token…</Button>
       </div>
       {step && <Do step={step} close={() => setStep(undefined)} />}
     </Panel>

@@ -29,10 +29,10 @@ function ChooseUser({ close }: { close: () => void }) {
   const proposals = useUsers().map(nameOfAccount);
   return (
     <Form
-      title="Agents of another user" action="Show their agents" ready={id !== ''} close={close}
+      title="View agents as user" action="Show agents" ready={id !== ''} close={close}
       send={() => go(`${href('agents')}?as=${encodeURIComponent(id)}`)}
     >
-      <p>You see and undo what their agents did, in their name. The audit log says that it was you.</p>
+      <p>You will view and undo changes as this user. The access is recorded in the audit log.</p>
       <Field label="User" value={typed} set={setTyped} autofocus proposals={proposals} hint={error} />
     </Form>
   );
@@ -82,7 +82,7 @@ function AgentsOf({ user }: { user?: string }) {
       title={live ? 'Agents' : `Agents of ${userName(user)}`} follows={live}
       actions={(
         <>
-          {!live ? <Button icon="leave" onClick={() => go(href('agents'))}>Back to mine</Button>
+          {!live ? <Button icon="leave" onClick={() => go(href('agents'))}>Back to my agents</Button>
             : isAdmin() && <Button icon="users" onClick={() => setForm('user')}>As user…</Button>}
           <Button icon="plus" onClick={create}>New token</Button>
         </>
@@ -101,10 +101,10 @@ function AgentsOf({ user }: { user?: string }) {
                 </div>
                 <header>
                   <h2>{token ? <>Activity of <bdi>{token.name}</bdi></> : 'Activity'}</h2>
-                  <Choice label="Shown" of={{ all: 'All', changes: 'Changes' }} value={shown} set={setShown} />
+                  <Choice label="Show" of={{ all: 'All', changes: 'Changes' }} value={shown} set={setShown} />
                 </header>
                 <Timeline entries={entries} agents={agents} tokens={tokens} {...acts} />
-                {more && <Button onClick={() => setLimit(limit + PAGE)}>Show earlier ones</Button>}
+                {more && <Button onClick={() => setLimit(limit + PAGE)}>Load more</Button>}
               </div>
               <Tokens tokens={tokens} hrefOf={hrefOf} />
               {token && <Detail token={token} user={user} back={hrefOf()} />}
@@ -123,11 +123,11 @@ function Welcome({ user, create }: { user?: string; create: () => void }) {
     <div class="agent-welcome">
       <Empty title={user === undefined ? 'Let an agent work with your data' : `${userName(user)} has no agents`}>
         <ol>
-          <li><b>Give it a token.</b> It reaches the rows of one user, and nobody else’s.</li>
-          <li><b>Watch it work.</b> Every call appears here, with its reason and the rows that it changed.</li>
-          <li><b>Keep it, or take it back.</b> Each change can be undone for seven days.</li>
+          <li><b>Create a token.</b> The agent can access the rows of one user only.</li>
+          <li><b>Monitor its activity.</b> Every call appears here, with its reason and the changed rows.</li>
+          <li><b>Keep or undo its changes.</b> Each change can be undone for seven days.</li>
         </ol>
-        <Button main icon="plus" onClick={create}>Create the first token</Button>
+        <Button main icon="plus" onClick={create}>Create your first token</Button>
       </Empty>
     </div>
   );

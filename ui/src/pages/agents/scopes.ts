@@ -4,11 +4,11 @@ import { quoteText } from '../../data/catalog.js';
 
 /** The title and description of each scope. */
 export const scopes: Record<Scope, [string, string]> = {
-  read: ['Read', 'Its user’s own rows, and shared ones that are open to them.'],
-  write: ['Change own rows', 'Rows that only its user sees. Every change can be undone.'],
-  'write:shared': ['Change shared rows', 'Others can read them: a misled agent could copy private data there.'],
-  define: ['Add tables', 'New tables, columns and indexes, whose names everybody sees. That cannot be undone.'],
-  topic: ['Use topics', 'Standing queries; for a service or an administrator also the messages of all users.'],
+  read: ['Read', 'The user’s own rows, and the shared rows that the user can access.'],
+  write: ['Change own rows', 'The user’s private rows. Every change can be undone.'],
+  'write:shared': ['Change shared rows', 'Other users can read these rows, so a manipulated agent could leak data.'],
+  define: ['Add tables', 'New tables, columns and indexes. All users see their names. This cannot be undone.'],
+  topic: ['Use topics', 'Standing queries. For services and administrators, also the messages of all users.'],
 };
 
 export const tokenName = (name: string, user?: string) =>

@@ -18,14 +18,14 @@ function Gone({ member: { last_heard_at: heard }, leads }: { member: Member; lea
   return (
     <>
       <p class="bad">
-        <Icon name="warning" /> <strong>Does not answer{heard && <> for <Since at={heard} /></>}</strong>
+        <Icon name="warning" /> <strong>Not responding{heard && <> for <Since at={heard} /></>}</strong>
       </p>
       {leads ? (
         <p class="quiet">
-          The others go on without it. Start it again: it catches up by itself. If its disk is lost, start it with an
-          empty data directory and the same <code>node_id</code>.
+          The cluster continues without this server. Restart it, and it catches up automatically. If its disk is lost,
+          start it with an empty data directory and the same <code>node_id</code>.
         </p>
-      ) : <p class="quiet">Start it again, with its data.</p>}
+      ) : <p class="quiet">Restart this server with its existing data.</p>}
     </>
   );
 }
@@ -40,20 +40,21 @@ function Room({ free, total }: { free: number; total: number }) {
 
 function Figures({ member, leads }: { member: Member; leads: boolean }) {
   const offset = Number(member.clock_offset_ms);
+  const percent = member.catchup_progress_pct;
+  const replication = percent === null ? pace(member) : <Progress percent={percent} />;
   return (
     <Facts
       of={{
-        Data: !leads ? 'not known without a leader'
-          : member.catchup_progress_pct === null ? pace(member) : <Progress percent={member.catchup_progress_pct} />,
+        Replication: leads ? replication : 'unknown without a leader',
         Disk: member.disk_free_mb && <Room free={Number(member.disk_free_mb)} total={Number(member.disk_total_mb)} />,
         Memory: member.memory_usage_mb && bytes(Number(member.memory_usage_mb) * MIB),
-        Processor: member.cpu_usage_percent !== null && `${Math.round(member.cpu_usage_percent)} % of a core`,
-        Clock: Math.abs(offset) < OFFSET_MS ? 'right'
+        CPU: member.cpu_usage_percent !== null && `${Math.round(member.cpu_usage_percent)} % of a core`,
+        Clock: Math.abs(offset) < OFFSET_MS ? 'in sync'
           : <span class="bad">{duration(Math.abs(offset))} {offset > 0 ? 'ahead' : 'behind'}</span>,
-        Up: duration(Number(member.uptime_seconds) * 1000),
+        Uptime: duration(Number(member.uptime_seconds) * 1000),
         Version: member.version,
         Settings: member.settings_differ && <span class="bad">differ: {member.settings_differ}</span>,
-        'Can be stopped': member.keep_running ? <>no<div class="quiet">{member.keep_running}</div></> : 'yes',
+        'Safe to stop': member.keep_running ? <>no<div class="quiet">{member.keep_running}</div></> : 'yes',
       }}
     />
   );
@@ -66,7 +67,7 @@ function MakeLeader({ id }: { id: string }) {
       <Button onClick={() => ask(true)}>Make leader</Button>
       {asks && (
         <Act title="Make leader" sql={`CLUSTER TRANSFER LEADER ${id}`} close={() => ask(false)}>
-          <p>Server {id} takes the writes from then on. Open transactions end, and have to begin again.</p>
+          <p>Server {id} will handle all writes. Open transactions are aborted and must be retried.</p>
         </Act>
       )}
     </>
@@ -86,7 +87,7 @@ function One({ member, leads }: { member: Member; leads: boolean }) {
       <p class="quiet">
         {member.hostname && `${member.hostname} · `}
         {isSelf || away ? <code>{address}</code> : <a href={`${address}/ui/#/cluster`}><code>{address}</code></a>}
-        {isSelf && ' · this one answers'}
+        {isSelf && ' · this server'}
       </p>
       {away ? <Gone member={member} leads={leads} /> : <Figures member={member} leads={leads} />}
     </li>
@@ -102,13 +103,12 @@ function Log({ groups }: { groups: readonly Group[] }) {
       <Facts
         of={{
           Term: first.current_term && count(Number(first.current_term)),
-          'Entries committed': first.committed && count(Number(first.committed)),
-          'Applied here': first.last_applied && count(Number(first.last_applied)),
+          'Committed entries': first.committed && count(Number(first.committed)),
+          'Applied on this server': first.last_applied && count(Number(first.last_applied)),
         }}
       />
       <p class="quiet">
-        A shard is a part of the data that could move by itself. Now every server has all of them, and one order of
-        changes holds for everything.
+        A shard is a subset of the data. Every server currently stores all shards, and one log orders all changes.
       </p>
     </details>
   );
@@ -122,8 +122,8 @@ export function Members({ of: members, groups }: { of: readonly Member[]; groups
       <div role="status"><h2 class="summary" data-well={isWell}>{summary(members)}</h2></div>
       {lacksMajority(members) && (
         <p class="advice">
-          If they are lost for good, stop all servers and run <code>kalamdb-server --cluster-recover</code> at the one
-          that is the furthest: each says in its log how far it is. What only the others had is lost then.
+          If they are permanently lost, stop all servers and run <code>kalamdb-server --cluster-recover</code> on the
+          most up-to-date one; each server logs its position. Changes that only the lost servers had are lost.
         </p>
       )}
       <ul class="members" aria-label="Servers">

@@ -8,9 +8,9 @@ const MIB = 1024 * 1024;
 const FIGURES = `SELECT metric_name, metric_value FROM system.stats
   WHERE metric_name IN ('disk_total_bytes', 'disk_free_bytes', 'cpu_logical_cores')`;
 const kinds: Record<string, { title: string; holds: string }> = {
-  meta: { title: 'Catalog', holds: 'tables, users, storages and rights' },
-  shared_data: { title: 'Shared tables', holds: 'rows that many read' },
-  user_data: { title: 'User tables', holds: 'each user’s own rows, all of them in one shard' },
+  meta: { title: 'Catalog', holds: 'tables, users, storages and permissions' },
+  shared_data: { title: 'Shared tables', holds: 'rows shared between users' },
+  user_data: { title: 'User tables', holds: 'private rows, in one shard per user' },
 };
 
 /** Shows the usage of a resource as a bar. */
@@ -34,14 +34,14 @@ function Machine({ node }: { node: Member }) {
   return (
     <ul class="meters">
       <Meter
-        title="Processor" share={busy} value={`${Math.round(busy * 100)} %`}
-        note={`of ${cores === 1 ? 'one core' : `${cores} cores`}, by the database`}
+        title="CPU" share={busy} value={`${Math.round(busy * 100)} %`}
+        note={`of ${cores === 1 ? 'one core' : `${cores} cores`}, used by KalamDB`}
       />
-      <Meter title="Memory" share={used / memory} value={bytes(used)} note={`of ${bytes(memory)}, by the database`} />
+      <Meter title="Memory" share={used / memory} value={bytes(used)} note={`of ${bytes(memory)}, used by KalamDB`} />
       {disk > 0 && (
         <Meter
           title="Disk" share={1 - free / disk} value={bytes(disk - free)}
-          note={`of ${bytes(disk)}, by all that is there`}
+          note={`of ${bytes(disk)}, used by all files`}
         />
       )}
     </ul>
@@ -78,14 +78,13 @@ export function One({ node, groups }: { node: Member; groups: readonly Group[] }
           </p>
         </header>
         <Machine node={node} />
-        <p><a href={href('metrics')}>The last hour</a> · <a href={href('storage')}>What takes the disk</a></p>
+        <p><a href={href('metrics')}>Metrics</a> · <a href={href('storage')}>Disk usage</a></p>
       </section>
       {groups.length > 0 && (
         <section>
           <h2>Shards</h2>
           <p class="quiet">
-            Each has one writer, so that its changes have one order. Writes to different ones do not wait for each
-            other.
+            Each shard has one writer, which orders its changes. Writes to different shards run in parallel.
           </p>
           <Shards of={groups} />
         </section>

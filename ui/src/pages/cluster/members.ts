@@ -44,29 +44,44 @@ export function lacksMajority(members: readonly Member[]): boolean {
 }
 
 /** Returns a one-word label for a node's role. `hasLeader` is true if the cluster currently has a leader. */
-export const doing = ({ status, role }: Member, leads: boolean): string =>
-  status === 'offline' ? 'away'
-  : role === 'leader' ? 'leads'
-  : !leads ? 'waits'
-  : role === 'learner' ? 'joins' : 'follows';
+export function doing({ status, role }: Member, leads: boolean): string {
+  if (status === 'offline') {
+    return 'offline';
+  }
+  if (role === 'leader') {
+    return 'leader';
+  }
+  if (!leads) {
+    return 'waiting';
+  }
+  return role === 'learner' ? 'joining' : 'follower';
+}
 
 /** Returns a one-sentence summary of the cluster's health. */
 export function summary(members: readonly Member[]): string {
   const away = members.filter(({ status }) => status === 'offline').map(({ node_id: id }) => id);
   const leader = members.find((one) => one.is_leader);
-  const names = away.length > 1 ? `Servers ${away.join(' and ')} do not answer` : `Server ${away[0]} does not answer`;
-  return lacksMajority(members) ? `${names}: nobody can read or write`
-    : away.length > 0 ? names
-    : !leader ? 'A leader is being elected'
-    : members.some(({ status }) => status !== 'active') ? 'A server is catching up'
-    : `All ${members.length} servers are well`;
+  if (away.length > 0) {
+    const text = `${away.length > 1 ? `Servers ${away.join(' and ')} are` : `Server ${away[0]} is`} not responding`;
+    return lacksMajority(members) ? `${text}: reads and writes are unavailable` : text;
+  }
+  if (!leader) {
+    return 'A leader is being elected';
+  }
+  if (members.some(({ status }) => status !== 'active')) {
+    return 'A server is catching up';
+  }
+  return `All ${members.length} servers are healthy`;
 }
 
 /** Returns a short description of a node's replication state. */
 export function pace({ status, replication_lag: lag, files_missing: files }: Member): string {
   const behind = Number(lag ?? 0);
-  return status === 'joining' ? 'joins, and has no vote yet'
-    : Number(files) > 0 ? `lacks ${counted(Number(files), 'file')}`
-    : behind > 100 ? `${count(behind)} entries behind`
-    : 'up to date';
+  if (status === 'joining') {
+    return 'joining, not yet a voter';
+  }
+  if (Number(files) > 0) {
+    return `${counted(Number(files), 'file')} missing`;
+  }
+  return behind > 100 ? `${count(behind)} entries behind` : 'up to date';
 }

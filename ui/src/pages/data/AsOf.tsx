@@ -17,7 +17,7 @@ export function AsOf({ view }: { view: View }) {
   const items = [
     ...AGO_SECONDS.filter((seconds) => seconds < historySeconds).map((seconds) =>
       ({ title: `${duration(seconds * 1000)} ago`, run: () => set(new Date(Date.now() - seconds * 1000)) })),
-    { title: 'Another moment…', run: () => setTyped((asOf ?? new Date().toISOString()).slice(0, 19)) },
+    { title: 'Custom time…', run: () => setTyped((asOf ?? new Date().toISOString()).slice(0, 19)) },
   ];
   return (
     <>
@@ -26,12 +26,12 @@ export function AsOf({ view }: { view: View }) {
       {asOf && <Button onClick={() => set()}>Back to now</Button>}
       {typed !== undefined && (
         <Form
-          title="Rows as they were" action="Show" ready={typed !== ''} send={() => set(new Date(`${typed}Z`))}
+          title="View rows as of" action="Show" ready={typed !== ''} send={() => set(new Date(`${typed}Z`))}
           close={() => setTyped(undefined)}
         >
           <Field
-            label="At, UTC" type="datetime-local" step={1} value={typed} set={setTyped}
-            hint={`The table keeps its history for ${duration(historySeconds * 1000)}.`}
+            label="Time (UTC)" type="datetime-local" step={1} value={typed} set={setTyped}
+            hint={`History is kept for ${duration(historySeconds * 1000)}.`}
           />
         </Form>
       )}

@@ -13,9 +13,9 @@ function Choose({ table, set, close }: { table: Table; set: (user: string) => vo
   const proposals = useUsers().map(nameOfAccount);
   return (
     <Form
-      title="Rows of another user" action="Show their rows" ready={id !== ''} send={() => set(id)} close={close}
+      title="View rows as user" action="Show rows" ready={id !== ''} send={() => set(id)} close={close}
     >
-      <p>You see and write what is theirs, in their name. The audit log says that it was you.</p>
+      <p>You will read and write rows as this user. The access is recorded in the audit log.</p>
       <Field label="User" value={typed} set={setTyped} autofocus proposals={proposals} hint={error} />
       <div onClick={(event) => (event.target as Element).closest('a') && close()}><Owners table={table} /></div>
     </Form>
@@ -29,7 +29,7 @@ export function AsUser({ table, user, set }: { table: Table; user?: string; set:
       {user === undefined ? <Button icon="users" onClick={() => setOpen(true)}>As user…</Button> : (
         <>
           <strong>Rows of {userName(user)}</strong>
-          <Button onClick={() => set(undefined)}>Back to mine</Button>
+          <Button onClick={() => set(undefined)}>Back to my rows</Button>
         </>
       )}
       {open && <Choose table={table} set={set} close={() => setOpen(false)} />}

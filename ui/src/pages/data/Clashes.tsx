@@ -33,11 +33,11 @@ function Versions({ view, edit }: { view: View; edit: Edit }) {
             ))}
           </tbody>
         </table>
-      ) : <p>Somebody has deleted this row.</p>}
+      ) : <p>This row was deleted by another user.</p>}
       <div class="buttons">
-        <Button onClick={() => settle(row.key, false)}>{theirs ? 'Keep theirs' : 'Drop my change'}</Button>
+        <Button onClick={() => settle(row.key, false)}>{theirs ? 'Keep theirs' : 'Discard my change'}</Button>
         {theirs && (
-          <Button main onClick={() => settle(row.key, true)}>{gone ? 'Delete it still' : 'Write mine'}</Button>
+          <Button main onClick={() => settle(row.key, true)}>{gone ? 'Delete anyway' : 'Keep mine'}</Button>
         )}
       </div>
     </section>
@@ -49,10 +49,10 @@ export function Clashes({ view, edits }: { view: View; edits: readonly Edit[] })
   return (
     <>
       <Button danger icon="warning" onClick={() => setOpen(true)}>
-        {`${counted(edits.length, 'row')} changed by somebody else`}
+        {`${counted(edits.length, 'row')} in conflict`}
       </Button>
       {open && (
-        <Dialog title="Changed by somebody else" wide close={() => setOpen(false)}>
+        <Dialog title="Resolve conflicts" wide close={() => setOpen(false)}>
           <div class="act">{edits.map((edit) => <Versions key={edit.row.key} view={view} edit={edit} />)}</div>
         </Dialog>
       )}

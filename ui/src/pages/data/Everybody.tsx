@@ -17,7 +17,7 @@ import type { View } from './select.js';
 /** Maximum number of rows per user. */
 const MOST = 50;
 /** Name of the extra first column, which shows the owner of each row. */
-const USER = 'row of';
+const USER = 'row owner';
 
 interface Found {
   columns: readonly Column[];
@@ -45,21 +45,21 @@ export function Everybody({ view, head }: { view: View; head: ComponentChildren 
   const found = useLoad((signal) => readAll(view, signal), [fullName(view.table)]);
   return (
     <>
-      <header class="data-head">{head}<Button icon="again" onClick={found.again}>Load again</Button></header>
+      <header class="data-head">{head}<Button icon="again" onClick={found.again}>Refresh</Button></header>
       <States of={found}>
         {({ columns, rows, users }) => (
           <>
             {rows.length > 0 && (
               <Grid
-                label="Rows of everybody" columns={columns} rows={rows.length}
+                label="Rows of all users" columns={columns} rows={rows.length}
                 cell={(row, column) =>
                   (column === 0 ? userName(String(rows[row]![USER])) : rows[row]![columns[column]!.name] ?? null)}
               />
             )}
             <footer class="data-foot">
               <p class="quiet num" role="status">
-                {counted(rows.length, 'row')} of {counted(users, 'user')}, at most {MOST} of each. The audit log says
-                that you have read them.
+                {counted(rows.length, 'row')} from {counted(users, 'user')}, at most {MOST} each. The access is
+                recorded in the audit log.
               </p>
             </footer>
           </>

@@ -39,7 +39,7 @@ function One({ table, filter, fresh, set, remove }: OneProps) {
         {table.columns.map(({ name }) => !name.startsWith('_') && <option key={name}>{name}</option>)}
       </select>
       <select
-        aria-label="Comparison" value={typed.is}
+        aria-label="Operator" value={typed.is}
         onChange={(event) => confirm({ ...typed, is: event.currentTarget.value as Operator })}
       >
         {Object.entries(operators).map(([is, words]) => <option key={is} value={is}>{words}</option>)}
@@ -52,7 +52,7 @@ function One({ table, filter, fresh, set, remove }: OneProps) {
           onKeyDown={(event) => event.key === 'Escape' && typed.value === '' && remove()}
         />
       )}
-      <Button icon="close" bare onClick={remove}>Remove this filter</Button>
+      <Button icon="close" bare onClick={remove}>Remove filter</Button>
     </form>
   );
 }

@@ -94,7 +94,7 @@ export function Import({ beside, close }: { beside?: Table; close: () => void })
     return (
       <Dialog title={`${counted(told.rows, 'row')} imported`} close={close}>
         <div class="act">
-          <p>{told.refused.length === 1 ? 'One row' : `${count(told.refused.length)} rows`} could not go in:</p>
+          <p>{told.refused.length === 1 ? '1 row' : `${count(told.refused.length)} rows`} could not be imported:</p>
           <ul class="refused">
             {told.refused.slice(0, 100).map(([row, line, reason]) => <li key={row}>Line {line}: {reason}</li>)}
           </ul>
@@ -116,14 +116,14 @@ export function Import({ beside, close }: { beside?: Table; close: () => void })
         />
         {!chosen && (
           <p class="quiet">
-            CSV, with the names of the columns in its first line. <code>kalam import</code> takes JSON and Parquet too.
+            A CSV file with a header row. For JSON and Parquet, use <code>kalam import</code>.
           </p>
         )}
       </div>
       {chosen && <Field label="Table" value={name} set={setName} proposals={ours.map(nameOf)} />}
-      {chosen && !table && <Select label="Rows" value={kind} set={setKind} of={kinds} />}
+      {chosen && !table && <Select label="Table type" value={kind} set={setKind} of={kinds} />}
       {unknown !== undefined && (
-        <p class="quiet">{name} has no column for “{unknown}”. Another name makes a new table.</p>
+        <p class="quiet">{name} has no column “{unknown}”. Enter a new name to create a table.</p>
       )}
     </Act>
   );

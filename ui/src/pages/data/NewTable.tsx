@@ -15,10 +15,10 @@ interface NewColumn {
 }
 
 export const kinds = {
-  user: 'Each user has rows of their own',
-  public: 'Everybody reads the same rows',
-  private: 'Shared, closed until a policy opens rows',
-  stream: 'Each user’s own, gone after a minute',
+  user: 'User: private rows for each user',
+  public: 'Shared: readable by all users',
+  private: 'Shared: restricted by policies',
+  stream: 'Stream: private rows that expire after a minute',
 };
 export type Kind = keyof typeof kinds;
 export const options: Record<Kind, string> = {
@@ -79,7 +79,7 @@ export function NewTable({ beside, close }: { beside?: Table; close: () => void 
       <div class="new-table">
         <Field label="Namespace" value={space} set={setSpace} proposals={spaces} />
         <Field label="Name" autofocus value={name} set={setName} />
-        <Select label="Rows" value={kind} set={setKind} of={kinds} />
+        <Select label="Table type" value={kind} set={setKind} of={kinds} />
         {kind !== 'stream' && (
           <Select label="History" value={history} set={setHistory} of={{ '': 'None', ...named(histories) }} />
         )}
@@ -125,7 +125,7 @@ export function NewTable({ beside, close }: { beside?: Table; close: () => void 
         </tbody>
       </table>
       <datalist id="types">{types.map((one) => <option key={one} value={one} />)}</datalist>
-      <div><Button icon="plus" onClick={() => setColumns([...columns, column()])}>Column</Button></div>
+      <div><Button icon="plus" onClick={() => setColumns([...columns, column()])}>Add column</Button></div>
     </Act>
   );
 }

@@ -36,7 +36,7 @@ export function Owners({ table }: { table: DataTable }) {
               { title: 'Rows', number: true, show: ({ rows }) => count(Number(rows)) },
             ]}
           />
-          <p><a class="button" href={hrefOf(table, 'everybody')}>Newest rows of everybody</a></p>
+          <p><a class="button" href={hrefOf(table, 'everybody')}>Latest rows of all users</a></p>
         </>
       )}
     </States>

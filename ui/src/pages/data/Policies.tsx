@@ -32,10 +32,10 @@ const newPolicy = (table: string): Step => ({
   questions: [
     { name: 'name', label: 'Name' },
     {
-      name: 'command', label: 'Users may',
-      options: { SELECT: 'read', INSERT: 'insert', UPDATE: 'update', DELETE: 'delete', ALL: 'do everything with' },
+      name: 'command', label: 'Command',
+      options: { SELECT: 'SELECT', INSERT: 'INSERT', UPDATE: 'UPDATE', DELETE: 'DELETE', ALL: 'ALL' },
     },
-    { name: 'condition', label: 'Rows where', hint: 'Such as author = CURRENT_USER().' },
+    { name: 'condition', label: 'Condition', hint: 'For example: author = CURRENT_USER()' },
   ],
   sql: ({ name, command, condition }) => `CREATE POLICY ${quoteName(name!)} ON ${table} FOR ${command} ` +
     `${command === 'INSERT' ? 'WITH CHECK' : 'USING'} (${condition})`,
@@ -59,7 +59,7 @@ function Seen({ table, user, policies }: { table: DataTable; user?: string; poli
       <States of={found}>
         {({ total, columns, rows }) => (
           <>
-            <p class="quiet num" role="status">{counted(total, 'row')}{total > MOST && `, the first ${MOST}`}</p>
+            <p class="quiet num" role="status">{counted(total, 'row')}{total > MOST && `, first ${MOST} shown`}</p>
             {rows.length > 0 && (
               <Grid
                 label={title} columns={columns} rows={rows.length}
@@ -90,21 +90,24 @@ export function Policies({ table }: { table: DataTable }) {
       <section>
         <header>
           <h2>Policies</h2><span class="grow" />
-          <Button icon="plus" onClick={() => setStep(newPolicy(name))}>Policy</Button>
+          <Button icon="plus" onClick={() => setStep(newPolicy(name))}>New policy</Button>
         </header>
         {table.rowSecurity === false && (
-          <p>Row-level security is disabled: the table is closed to users, whatever its policies say.</p>
+          <p>Row-level security is disabled, so users cannot access this table, regardless of its policies.</p>
         )}
-        <States of={policies} empty={<p class="quiet">None. A policy opens some of the rows to users.</p>}>
+        <States of={policies} empty={<p class="quiet">No policies. A policy grants users access to specific rows.</p>}>
           {(all) => (
             <Table
               label="Policies" rows={all} keyOf={(one) => one.policyname}
               columns={[
                 { title: 'Policy', show: (one) => <code>{one.policyname}</code> },
-                { title: 'For', show: (one) => `${one.cmd}${one.permissive === 'RESTRICTIVE' ? ', restrictive' : ''}` },
-                { title: 'To', spare: true, show: (one) => one.roles.slice(1, -1).replaceAll(',', ', ') },
                 {
-                  title: 'Rows', wide: true, show: ({ qual, with_check: check }) => (
+                  title: 'Command',
+                  show: (one) => `${one.cmd}${one.permissive === 'RESTRICTIVE' ? ', restrictive' : ''}`,
+                },
+                { title: 'Roles', spare: true, show: (one) => one.roles.slice(1, -1).replaceAll(',', ', ') },
+                {
+                  title: 'Condition', wide: true, show: ({ qual, with_check: check }) => (
                     <code class="quiet condition">
                       {[qual && `USING (${qual})`, check && `WITH CHECK (${check})`].filter(Boolean).join('\n')}
                     </code>
@@ -121,7 +124,7 @@ export function Policies({ table }: { table: DataTable }) {
         </States>
       </section>
       <section>
-        <header><h2>Who sees what</h2></header>
+        <header><h2>Test policies</h2></header>
         <form
           onSubmit={(event) => {
             event.preventDefault();
@@ -129,12 +132,12 @@ export function Policies({ table }: { table: DataTable }) {
           }}
         >
           <Field label="User" value={typed} set={setTyped} proposals={proposals} hint={error} />
-          <Button type="submit" icon="users" disabled={typed !== '' && id === ''}>Show their rows</Button>
+          <Button type="submit" icon="users" disabled={typed !== '' && id === ''}>Show rows</Button>
         </form>
         <div class="sides">
           <Seen table={table} policies="" />
           {user === undefined
-            ? <p class="quiet">A user's rows are read in their name. The audit log says that it was you.</p>
+            ? <p class="quiet">Rows are read as the selected user. The access is recorded in the audit log.</p>
             : <Seen key={user} table={table} user={user} policies={state} />}
         </div>
       </section>

@@ -37,7 +37,7 @@ export function PutFile({ view, cell, done, close }: {
       ({ percent }) => setSent(percent));
     const [key] = toRows(answer!);
     if (!key) {
-      throw new Error('Somebody else has changed the row meanwhile. Close this, look at it, and try again.');
+      throw new Error('the row was changed by another user; close this dialog, review the row and try again');
     }
     if (added) {
       written([{ ...change!, added }]);
@@ -46,11 +46,11 @@ export function PutFile({ view, cell, done, close }: {
   }
 
   return (
-    <Act title="Write file" wide sql={file && change!.sql} run={put} close={close}>
+    <Act title="Upload file" wide sql={file && change!.sql} run={put} close={close}>
       <div class="field">
         <label for="file">{column}</label>
         <input id="file" type="file" onChange={(event) => setFile(event.currentTarget.files?.[0])} />
-        {added && <p class="quiet">The new row is written with it.</p>}
+        {added && <p class="quiet">The new row is saved with the file.</p>}
       </div>
       {row && row.values[column] !== null && !file && (
         <div>
@@ -60,7 +60,7 @@ export function PutFile({ view, cell, done, close }: {
               close();
             }}
           >
-            Remove the file that is there
+            Remove current file
           </Button>
         </div>
       )}

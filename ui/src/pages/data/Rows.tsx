@@ -151,7 +151,7 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
     const { name, data_type: type } = meaning!;
     const near = `${quoteName(name)} <=> $1`;
     void openSql(as(asUser, `SELECT ${near} AS distance, * FROM ${fullName(table)}\nORDER BY ${near} LIMIT 20`),
-      `Near, in ${table.name}`, [toText(at!.values[name], type)!]);
+      `Similar in ${table.name}`, [toText(at!.values[name], type)!]);
   }
 
   function showFarther(): void {
@@ -164,29 +164,35 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
   useKeys('Data', [
     { keys: 'f', does: 'Filter', run: () => setFilter(freshFilter(table)) },
     { keys: 'n', does: 'New row', run: () => canWrite && edits.add() },
-    { keys: '=', does: 'Only rows that have the value of this cell', run: filterByCell },
-    { keys: 's', does: 'Sort by the column of this cell' },
-    { keys: 'Enter', does: 'Write into the cell; a letter writes over it' },
-    { keys: 'Alt', does: 'With a letter: its key, while a cell is chosen and letters are typed' },
-    { keys: 'Delete', does: 'Mark rows to be deleted, or take it back' },
-    { keys: 'Ctrl+Z', does: 'Take the last change back', run: edits.undo },
-    { keys: 'Ctrl+S', does: 'Look at the changes, and send them', run: () => setReviewing(waiting > 0), always: true },
+    { keys: '=', does: 'Filter by the value of this cell', run: filterByCell },
+    { keys: 's', does: 'Sort by this column' },
+    { keys: 'Enter', does: 'Edit the cell, or type to replace its value' },
+    { keys: 'Alt', does: 'With a letter: use a shortcut while a cell is selected' },
+    { keys: 'Delete', does: 'Mark or unmark rows for deletion' },
+    { keys: 'Ctrl+Z', does: 'Undo the last edit', run: edits.undo },
+    { keys: 'Ctrl+S', does: 'Review and save changes', run: () => setReviewing(waiting > 0), always: true },
   ]);
 
   const rows = added.length + (now?.rows.length ?? 0);
   /** True if only the current user's rows are shown, while other users may have rows in the table too. */
   const isMine = /user|stream/.test(table.kind) && asUser === undefined && !isUser();
   const isEmpty = now?.ended && !now.loading && !now.error && rows === 0;
+  let empty = { title: 'No rows yet', hint: 'New rows appear here automatically.' };
+  if (filters.length > 0) {
+    empty = { title: 'No matching rows', hint: 'Change or remove the filter.' };
+  } else if (isMine) {
+    empty = { title: 'You have no rows here', hint: 'Each user has private rows in this table.' };
+  }
   return (
     <>
       <header class="data-head">
         {head}
         {canWrite && chosen && rows > 0 && (
           <Button icon="bin" bare keys="Delete" onClick={() => writing.remove(chosen.from, chosen.to)}>
-            {`Delete ${counted(chosen.to - chosen.from + 1, 'chosen row')}`}
+            {`Delete ${counted(chosen.to - chosen.from + 1, 'selected row')}`}
           </Button>
         )}
-        {meaning && <Button title={`Nearest by ${meaning.name}`} onClick={showNear}>Rows like this one</Button>}
+        {meaning && <Button title={`Nearest by ${meaning.name}`} onClick={showNear}>Find similar rows</Button>}
         <Button icon="filter" onClick={() => setFilter(freshFilter(table))}>Filter</Button>
         {canWrite && <Button icon="plus" onClick={() => edits.add()}>New row</Button>}
         {(filters.length > 0 || filter) && (
@@ -198,18 +204,14 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
       </header>
       {now?.error && <Trouble error={now.error} again={() => open?.again()} />}
       {!now && <Bars />}
-      {isEmpty && view.asOf && <Empty title="There were no such rows then" />}
+      {isEmpty && view.asOf && <Empty title="No rows at that time" />}
       {isEmpty && !view.asOf && (
-        <Empty title={filters.length > 0 ? 'No row is like that' : isMine ? 'You have no rows here' : 'No rows yet'}>
-          <p class="quiet">
-            {filters.length > 0 ? 'Change the filter, or remove it.'
-              : isMine ? 'Each user has rows of their own in this table.'
-              : 'They appear here as soon as they are written.'}
-          </p>
+        <Empty title={empty.title}>
+          <p class="quiet">{empty.hint}</p>
           {isMine && filters.length === 0 && table.kind === 'user' && <Owners table={table} />}
           {filters.length > 0
             ? <Button onClick={() => show({ ...view, filters: [] })}>Show all rows</Button>
-            : canWrite && <Button icon="plus" onClick={() => edits.add()}>Write the first one</Button>}
+            : canWrite && <Button icon="plus" onClick={() => edits.add()}>Insert a row</Button>}
         </Empty>
       )}
       {now && !isEmpty && columns.length > 0 && (
@@ -235,7 +237,7 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
         {clashes.length > 0 && <Clashes view={view} edits={clashes} />}
         {waiting > 0 && (
           <>
-            <strong>{counted(waiting, 'row')} to write</strong>
+            <strong>{counted(waiting, 'row')} to save</strong>
             <Button onClick={edits.discard}>Discard</Button>
             <Button main keys="Ctrl+S" onClick={() => setReviewing(true)}>Review</Button>
           </>
@@ -252,7 +254,7 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
       )}
       {reviewing && (
         <Act
-          title={`Write ${counted(waiting, 'row')}`} wide sql={edits.toSql(view, edits.toChanges(view, staged))}
+          title={`Save ${counted(waiting, 'row')}`} wide sql={edits.toSql(view, edits.toChanges(view, staged))}
           run={async () => setFarther((await save(view, open!))[0])} close={() => setReviewing(false)}
         />
       )}
@@ -262,10 +264,15 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
 
 function Told({ now }: { now: Shown }) {
   const { rows, ended, cut, total, at, loading } = now;
+  let summary = counted(rows.length, 'row');
+  if (cut) {
+    summary = `Showing the first ${summary}`;
+  } else if (!ended) {
+    summary = total === undefined ? `${count(rows.length)} rows loaded` : counted(total, 'row');
+  }
   return (
     <p class="quiet num" role="status">
-      {cut ? `First ${counted(rows.length, 'row')} of more` : ended ? counted(rows.length, 'row')
-        : total === undefined ? `${count(rows.length)} rows so far` : counted(total, 'row')}
+      {summary}
       {at > 0 && <> · last change <Ago at={new Date(at)} /></>}
       {loading && rows.length > 0 && ' · loading more'}
     </p>

@@ -40,7 +40,7 @@ interface Version {
   created_at: Date;
 }
 
-const readsAll = 'Reads every row of the table, while writers wait.';
+const readsAll = 'Scans the whole table and blocks writes until it finishes.';
 
 function constraintOf(column: Described): string {
   if (column.is_primary_key) {
@@ -66,12 +66,12 @@ function columnSteps(table: string, column: Described): Step[] {
       title: 'Set default',
       questions: [{
         name: 'value', label: 'Default', value: column.column_default ?? '', optional: true,
-        hint: 'An expression, such as NOW() or \'new\'. Empty: none.',
+        hint: 'An expression, such as NOW() or \'new\'. Leave empty for no default.',
       }],
       sql: ({ value }) => `${alter} ALTER COLUMN ${name} ${value ? `SET DEFAULT ${value}` : 'DROP DEFAULT'}`,
     },
     column.is_nullable
-      ? { title: 'Forbid NULL', about: readsAll, sql: () => `${alter} ALTER COLUMN ${name} SET NOT NULL` }
+      ? { title: 'Set NOT NULL', about: readsAll, sql: () => `${alter} ALTER COLUMN ${name} SET NOT NULL` }
       : { title: 'Allow NULL', sql: () => `${alter} ALTER COLUMN ${name} DROP NOT NULL` },
     {
       title: 'Comment',
@@ -79,7 +79,7 @@ function columnSteps(table: string, column: Described): Step[] {
       sql: ({ text }) => `COMMENT ON COLUMN ${table}.${name} IS ${text ? quoteText(text) : 'NULL'}`,
     },
     {
-      title: 'Drop column', danger: true, name: column.column_name, about: 'What is in it goes too, in every row.',
+      title: 'Drop column', danger: true, name: column.column_name, about: 'All data in it is deleted.',
       sql: () => `${alter} DROP COLUMN ${name}`,
     },
   ];
@@ -113,20 +113,20 @@ export function Structure({ table }: { table: DataTable }) {
       sql: ({ text }) => `COMMENT ON TABLE ${name} IS ${text ? quoteText(text) : 'NULL'}`,
     },
     ...(table.kind !== 'shared' ? [] : [{
-      title: 'Change who reads it',
+      title: 'Change access level',
       questions: [{
-        name: 'level', label: 'Read by',
-        options: { PRIVATE: 'service, dba and system', PUBLIC: 'everybody', DBA: 'dba and system' },
+        name: 'level', label: 'Readable by',
+        options: { PRIVATE: 'service, dba and system', PUBLIC: 'all users', DBA: 'dba and system' },
       }],
       sql: ({ level }: Answers) => `ALTER TABLE ${name} SET ACCESS LEVEL ${level}`,
     }]),
     {
-      title: 'Empty table', danger: true, name: table.name,
-      about: table.kind === 'shared' ? 'All its rows go.' : 'All your rows in it go. Those of others stay.',
+      title: 'Truncate table', danger: true, name: table.name,
+      about: table.kind === 'shared' ? 'All rows are deleted.' : 'Only your own rows are deleted.',
       sql: () => `TRUNCATE TABLE ${name}`,
     },
     {
-      title: 'Drop table', danger: true, name: table.name, about: 'Its rows go too, those of every user.',
+      title: 'Drop table', danger: true, name: table.name, about: 'The rows of all users are deleted.',
       sql: () => `DROP TABLE ${name}`, then: () => leave(),
     },
   ];
@@ -138,7 +138,7 @@ export function Structure({ table }: { table: DataTable }) {
           <h2>Columns</h2><span class="grow" />
           {isOurs && (
             <>
-              <Button icon="plus" onClick={() => setStep(addColumn(name))}>Column</Button>
+              <Button icon="plus" onClick={() => setStep(addColumn(name))}>Add column</Button>
               <Menu title="Table" icon="more" items={tableSteps.map(toItem)} />
             </>
           )}
@@ -184,8 +184,8 @@ function History({ table, ask }: { table: DataTable; ask: (step: Step) => void }
   const change: Step = {
     title: 'Change history',
     questions: [{
-      name: 'time', label: 'Earlier versions are kept for', value: '7 days', proposals: histories, optional: true,
-      hint: 'Empty: only those that agents replace.',
+      name: 'time', label: 'Retention period', value: '7 days', proposals: histories, optional: true,
+      hint: 'Leave empty to keep history only for changes by agents.',
     }],
     sql: ({ time }) => `ALTER TABLE ${fullName(table)} SET (HISTORY = ${quoteText(time || 'off')})`,
   };
@@ -195,8 +195,8 @@ function History({ table, ask }: { table: DataTable; ask: (step: Step) => void }
         <h2>History</h2><span class="grow" /><Button icon="history" onClick={() => ask(change)}>Change</Button>
       </header>
       <p class="quiet">
-        {kept ? `Earlier versions of rows are kept for ${kept}: they can be looked at, and changes undone.`
-          : 'None: only changes by agents can be undone.'}
+        {kept ? `Earlier row versions are kept for ${kept}. You can view them and undo changes.`
+          : 'History is off. Only changes by agents can be undone.'}
       </p>
     </section>
   );
@@ -207,7 +207,7 @@ const addColumn = (table: string): Step => ({
   questions: [
     { name: 'name', label: 'Name' },
     { name: 'type', label: 'Type', value: 'TEXT', proposals: types },
-    { name: 'value', label: 'Default', optional: true, hint: 'Rows that are there get it too.' },
+    { name: 'value', label: 'Default', optional: true, hint: 'Also applies to existing rows.' },
   ],
   sql: ({ name, type, value }) =>
     `ALTER TABLE ${table} ADD COLUMN ${quoteName(name!)} ${type}${value ? ` DEFAULT ${value}` : ''}`,
@@ -215,7 +215,7 @@ const addColumn = (table: string): Step => ({
 
 /** Display names of the index types. */
 const kinds = {
-  btree: 'B-tree', unique: 'Unique B-tree', text: 'Full text search', hnsw: 'Vector search (HNSW)',
+  btree: 'B-tree', unique: 'Unique B-tree', text: 'Full-text search', hnsw: 'Vector search (HNSW)',
 };
 
 /** Shows the table's indexes, foreign keys, check constraints, schema versions and CREATE TABLE statement. */
@@ -233,9 +233,9 @@ function Rules({ table, ask }: { table: DataTable; ask: (step: Step) => void }) 
   const newIndex: Step = {
     title: 'Create index',
     questions: [
-      { name: 'columns', label: 'Columns', proposals: columns, hint: 'Up to eight, with commas between.' },
+      { name: 'columns', label: 'Columns', proposals: columns, hint: 'Up to 8, separated by commas.' },
       {
-        name: 'kind', label: 'Kind', optional: true,
+        name: 'kind', label: 'Type', optional: true,
         options: { '': kinds.btree, unique: kinds.unique, text: kinds.text, hnsw: kinds.hnsw },
       },
     ],
@@ -249,7 +249,7 @@ function Rules({ table, ask }: { table: DataTable; ask: (step: Step) => void }) 
     title: 'Add check',
     questions: [
       { name: 'name', label: 'Name' },
-      { name: 'check', label: 'Every row has', hint: `Such as n > 0. ${readsAll}` },
+      { name: 'check', label: 'Condition', hint: `For example: n > 0. ${readsAll}` },
     ],
     sql: ({ name: one, check }) => `ALTER TABLE ${name} ADD CONSTRAINT ${quoteName(one!)} CHECK (${check})`,
   };
@@ -259,9 +259,9 @@ function Rules({ table, ask }: { table: DataTable; ask: (step: Step) => void }) 
       <section>
         <header>
           <h2>Keys and indexes</h2><span class="grow" />
-          <Button icon="plus" onClick={() => ask(newIndex)}>Index</Button>
+          <Button icon="plus" onClick={() => ask(newIndex)}>New index</Button>
         </header>
-        <States of={indexes} empty={<p class="quiet">No indexes: every query reads the whole table.</p>}>
+        <States of={indexes} empty={<p class="quiet">No indexes. Every query scans the whole table.</p>}>
           {(all) => (
             <Table
               label="Keys and indexes" rows={all} keyOf={(one) => one.index_name}
@@ -269,7 +269,7 @@ function Rules({ table, ask }: { table: DataTable; ask: (step: Step) => void }) 
                 { title: 'Index', show: (one) => <code>{one.index_name}</code> },
                 { title: 'Columns', show: (one) => <code class="quiet">{one.columns}</code> },
                 {
-                  title: 'Kind', wide: true,
+                  title: 'Type', wide: true,
                   show: ({ is_primary: primary, is_unique: unique, method, state }) => {
                     const kind = unique ? kinds.unique : kinds[method];
                     return `${primary ? 'Primary key' : kind}${state === 'ready' ? '' : `, ${state}`}`;
@@ -295,15 +295,15 @@ function Rules({ table, ask }: { table: DataTable; ask: (step: Step) => void }) 
       {/user|shared/.test(table.kind) && <ForeignKeys table={table} ask={ask} />}
       <section>
         <header>
-          <h2>Checks</h2><span class="grow" /><Button icon="plus" onClick={() => ask(newCheck)}>Check</Button>
+          <h2>Checks</h2><span class="grow" /><Button icon="plus" onClick={() => ask(newCheck)}>New check</Button>
         </header>
-        <States of={checks} empty={<p class="quiet">None: any value of the right type will do.</p>}>
+        <States of={checks} empty={<p class="quiet">No check constraints.</p>}>
           {(all) => (
             <Table
               label="Checks" rows={all} keyOf={(one) => one.constraint_name}
               columns={[
                 { title: 'Check', show: (one) => <code>{one.constraint_name}</code> },
-                { title: 'Every row has', wide: true, show: (one) => <code class="quiet">{one.check_clause}</code> },
+                { title: 'Condition', wide: true, show: (one) => <code class="quiet">{one.check_clause}</code> },
                 {
                   title: '', show: (one) => (
                     <Button
@@ -320,11 +320,11 @@ function Rules({ table, ask }: { table: DataTable; ask: (step: Step) => void }) 
         </States>
       </section>
       <section>
-        <header><h2>Versions</h2></header>
+        <header><h2>Schema versions</h2></header>
         <States of={versions}>{(all) => <Versions of={all} />}</States>
       </section>
       <section>
-        <header><h2>Statement</h2></header>
+        <header><h2>Definition</h2></header>
         <States of={statement}>{([made]) => <Copied text={made!.create_statement} label="CREATE TABLE" />}</States>
       </section>
     </>
@@ -358,7 +358,7 @@ function ForeignKeys({ table, ask }: { table: DataTable; ask: (step: Step) => vo
   return (
     <section>
       <header><h2>Foreign keys</h2></header>
-      <States of={keys} empty={<p class="quiet">None: this table references no table, and no table references it.</p>}>
+      <States of={keys} empty={<p class="quiet">No foreign keys from or to this table.</p>}>
         {(all) => (
           <Table
             label="Foreign keys" rows={all} keyOf={(key) => `${fullName(key)} ${key.constraint_name}`}
@@ -406,7 +406,7 @@ function Versions({ of: all }: { of: Version[] }) {
       label="Versions" rows={rows} keyOf={({ number }) => String(number)}
       columns={[
         { title: 'Version', number: true, show: ({ number }) => number },
-        { title: 'Since', show: ({ at }) => <Moment at={at} /> },
+        { title: 'Created', show: ({ at }) => <Moment at={at} /> },
         { title: 'Change', wide: true, show: ({ change }) => change },
       ]}
     />

@@ -12,7 +12,7 @@ export function Tables({ open }: { open?: Table }) {
   const found = tables.value?.filter((table) => nameOf(table).toLowerCase().includes(typed.toLowerCase()));
   return (
     <nav class="tree" aria-label="Tables">
-      <Filter label="Find a table" value={typed} set={setTyped} />
+      <Filter label="Search tables" value={typed} set={setTyped} />
       {found ? (
         <Branches tables={found} isOpen={(inside) => typed !== '' || inside.includes(open!)}>
           {(table) => (

@@ -39,7 +39,7 @@ function Head({ view, part = 'rows' }: { view: View; part?: string }) {
     <>
       <a class="back" href={href('data')}>Tables</a>
       <h2 title={name}>{name}</h2><small>{table.kind}</small>
-      <nav class="parts" aria-label="Parts of the table">
+      <nav class="parts" aria-label="Table sections">
         {Object.entries(parts).filter(([to]) => hasPart(table, to)).map(([to, words]) => (
           <a
             key={to} aria-current={to === part ? 'page' : undefined}
@@ -119,14 +119,14 @@ export default function Data() {
               <Section part={part} name={name!} table={view.table} />
             </>
           )}
-          {all && name && !table && <Empty title={`There is no table ${name}`} />}
+          {all && name && !table && <Empty title={`Table ${name} not found`} />}
           {all && !name && (
-            <Empty title={all.every(isSystem) ? 'No tables yet' : 'Choose a table'}>
+            <Empty title={all.every(isSystem) ? 'No tables yet' : 'Select a table'}>
               {all.every(isSystem) && canCreate && (
                 <>
-                  <p class="quiet">A table holds rows; each user has their own, or all share them.</p>
+                  <p class="quiet">A table has either private rows for each user, or rows that all users share.</p>
                   <p>
-                    <Button main icon="plus" onClick={() => setCreates(true)}>Create the first one</Button>{' '}
+                    <Button main icon="plus" onClick={() => setCreates(true)}>Create a table</Button>{' '}
                     <Button icon="into" onClick={() => setImports(true)}>Import a CSV file</Button>
                   </p>
                 </>

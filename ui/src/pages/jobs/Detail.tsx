@@ -31,9 +31,9 @@ function Log({ job: { job_id: id, started_at: from, finished_at: to } }: { job: 
   return (
     <section>
       <header class="with-acts">
-        <h2>In the log</h2><span class="grow" /><a href={href('logs') + inSpan(span)}>All of that time</a>
+        <h2>Log</h2><span class="grow" /><a href={href('logs') + inSpan(span)}>View server log</a>
       </header>
-      {lines.value?.length === 0 && <p class="quiet">Nothing of this job</p>}
+      {lines.value?.length === 0 && <p class="quiet">No log entries</p>}
       <ul class="plain mono">
         {lines.value?.map(({ timestamp, level, message }, i) => (
           <li key={i}>
@@ -54,7 +54,7 @@ function askedOf({ parameters }: Job): Record<string, ComponentChildren> {
     User: user && <a href={href('users', user)}>{userName(user)}</a>,
     Namespace: namespace,
     Storage: storage && <a href={href('storage', 'place', storage)}>{storage}</a>,
-    Folder: path && <code>{path}</code>,
+    Directory: path && <code>{path}</code>,
   };
 }
 
@@ -71,29 +71,29 @@ export function Detail({ job, again }: { job: Job; again: () => void }) {
       <Facts
         of={{
           ...askedOf(job),
-          State: job.status,
-          Try: job.retry_count > 0 ? `${job.retry_count + 1} of ${job.max_retries + 1}` : undefined,
-          'Next try': job.next_try_at && <>in <Until at={job.next_try_at} /></>,
-          Asked: <Moment at={job.created_at} />,
+          Status: job.status,
+          Attempt: job.retry_count > 0 ? `${job.retry_count + 1} of ${job.max_retries + 1}` : undefined,
+          'Next attempt': job.next_try_at && <>in <Until at={job.next_try_at} /></>,
+          Created: <Moment at={job.created_at} />,
           Started: from && <Moment at={from} />,
-          Ended: to && <Moment at={to} />,
-          Took: from && to ? duration(+to - +from) : undefined,
-          Id: <code>{job.job_id}</code>,
+          Finished: to && <Moment at={to} />,
+          Duration: from && to ? duration(+to - +from) : undefined,
+          ID: <code>{job.job_id}</code>,
         }}
       />
       <div class="buttons">
         {isActive(job) && <Button danger onClick={() => setAct('kill')}>Kill</Button>}
-        {!isActive(job) && repeat && <Button icon="again" onClick={() => setAct('again')}>Do it again</Button>}
+        {!isActive(job) && repeat && <Button icon="again" onClick={() => setAct('again')}>Run again</Button>}
       </div>
       {from && <Log key={job.status} job={job} />}
       {act === 'kill' && (
         <Act
           title="Kill job" danger sql={`KILL JOB '${job.job_id}'`} done={again} close={() => setAct(undefined)}
         >
-          <p>It stops where it is. What it has not finished stays as it was.</p>
+          <p>The job stops immediately. Its unfinished work is not applied.</p>
         </Act>
       )}
-      {act === 'again' && <Act title="Do it again" sql={repeat} done={again} close={() => setAct(undefined)} />}
+      {act === 'again' && <Act title="Run again" sql={repeat} done={again} close={() => setAct(undefined)} />}
     </Panel>
   );
 }

@@ -37,14 +37,21 @@ function Took({ job: { started_at: from, finished_at: to } }: { job: Job }) {
 }
 
 function State({ job }: { job: Job }) {
-  return job.progress !== null ? <Progress percent={job.progress} />
-    : job.status === 'failed' ? <span class="bad">failed</span>
-    : job.status === 'retrying' ? (
+  if (job.progress !== null) {
+    return <Progress percent={job.progress} />;
+  }
+  if (job.status === 'failed') {
+    return <span class="bad">failed</span>;
+  }
+  if (job.status === 'retrying') {
+    return (
       <span class="now">
-        try {job.retry_count + 1} of {job.max_retries + 1}{job.next_try_at && <> in <Until at={job.next_try_at} /></>}
+        attempt {job.retry_count + 1} of {job.max_retries + 1}
+        {job.next_try_at && <> in <Until at={job.next_try_at} /></>}
       </span>
-    )
-    : <span class={isActive(job) ? undefined : 'quiet'}>{job.status}</span>;
+    );
+  }
+  return <span class={isActive(job) ? undefined : 'quiet'}>{job.status}</span>;
 }
 
 /** Returns the task that a URL such as `#/jobs?new=backup` names, so that its form can be opened. */
@@ -72,7 +79,7 @@ export default function Jobs() {
         <>
           <Filter label="Filter jobs" value={typed} set={setTyped} />
           <Choice
-            label="State" value={shown} set={setShown} of={{ all: 'All', active: 'Not ended', failed: 'Failed' }}
+            label="Status" value={shown} set={setShown} of={{ all: 'All', active: 'Active', failed: 'Failed' }}
           />
         </>
       )}
@@ -80,30 +87,30 @@ export default function Jobs() {
       {copies.value && copies.value.length > 0 && <Running of={copies} />}
       <States
         of={jobs} empty={(
-          <Empty title="No job has run yet">
-            <p>Jobs archive rows, make backups and clean up, while the server goes on serving.</p>
-            <Button main icon="backups" onClick={() => setTask('backup')}>Make a backup</Button>
+          <Empty title="No jobs yet">
+            <p>Jobs archive rows, create backups and clean up in the background.</p>
+            <Button main icon="backups" onClick={() => setTask('backup')}>Create a backup</Button>
           </Empty>
         )}
       >
         {(all) => {
           const rows = all.filter(fits).sort((a, b) => rankOf(a) - rankOf(b));
-          return rows.length === 0 ? <p class="quiet">No job is like that</p> : (
+          return rows.length === 0 ? <p class="quiet">No matching jobs</p> : (
             <Table
               label="Jobs" rows={rows} keyOf={(job) => job.job_id} open={id}
               hrefOf={(job) => href('jobs', job.job_id)}
-              group={(job) => (isActive(job) ? 'Now' : day(job.created_at))}
+              group={(job) => (isActive(job) ? 'Active' : day(job.created_at))}
               columns={[
                 { title: 'Job', show: titleOf, sort: titleOf },
-                { title: 'State', show: (job) => <State job={job} />, sort: rankOf },
+                { title: 'Status', show: (job) => <State job={job} />, sort: rankOf },
                 {
-                  title: 'What it does', wide: true, spare: true,
+                  title: 'Details', wide: true, spare: true,
                   show: (job) => (job.exception_trace && job.status !== 'completed'
                     ? <span title={job.exception_trace}>{job.exception_trace}</span>
                     : <span class="quiet" title={job.message ?? ''}>{doingOf(job)}</span>),
                 },
-                { title: 'Took', number: true, spare: true, show: (job) => <Took job={job} /> },
-                { title: 'Asked', show: (job) => <Ago at={job.created_at} />, sort: (job) => +job.created_at },
+                { title: 'Duration', number: true, spare: true, show: (job) => <Took job={job} /> },
+                { title: 'Created', show: (job) => <Ago at={job.created_at} />, sort: (job) => +job.created_at },
               ]}
             />
           );

@@ -14,7 +14,7 @@ import type { By, Group, Subscription } from './groups.js';
 const SHOWN = 100;
 const KILLED_MAX = 500; // maximum number of KILL statements per request
 
-const states: Record<string, string> = { active: 'follows', loading: 'loads its rows', catching_up: 'catches up' };
+const states: Record<string, string> = { active: 'active', loading: 'loading', catching_up: 'catching up' };
 
 /** Shows the client and address of a subscription's session. A password or the local root token has no session. */
 const With = ({ of: { user_agent: agent, client_addr: address } }: { of: Subscription }) => (
@@ -32,8 +32,8 @@ export function Detail({ group, by, again }: { group: Group; by: By; again: () =
         <>
           <Copied text={first.query} />
           <p class="quiet">
-            {first.kind === 'rows' ? 'Each change of a row is looked at by itself.'
-              : 'The query runs again when something changes in its tables.'}
+            {first.kind === 'rows' ? 'Each row change is evaluated individually.'
+              : 'The query runs again whenever its tables change.'}
           </p>
           {options.length > 0 && (
             <p class="quiet">{options.map(([name, value]) => `${name} = ${JSON.stringify(value)}`).join(', ')}</p>
@@ -52,24 +52,24 @@ export function Detail({ group, by, again }: { group: Group; by: By; again: () =
         </Button>
       </div>
       <Table
-        label="Who listens" rows={members.slice(0, SHOWN)} keyOf={({ live_id: id }) => id}
+        label="Subscribers" rows={members.slice(0, SHOWN)} keyOf={({ live_id: id }) => id}
         columns={[
           by === 'user'
             ? { title: 'Query', wide: true, show: ({ query }) => <code title={query}>{query}</code> }
             : { title: 'User', show: ({ user_id: user }) => <a href={href('users', user)}>{userName(user)}</a> },
-          ...(by === 'user' ? [] : [{ title: 'With', wide: true, show: (one: Subscription) => <With of={one} /> }]),
-          { title: 'Since', show: ({ created_at: at }) => <Ago at={at} /> },
+          ...(by === 'user' ? [] : [{ title: 'Client', wide: true, show: (one: Subscription) => <With of={one} /> }]),
+          { title: 'Started', show: ({ created_at: at }) => <Ago at={at} /> },
           { title: 'Changes', number: true, show: ({ changes }) => count(Number(changes)) },
           ...(members.some((one) => one.queued_bytes !== '0')
-            ? [{ title: 'Unread', number: true, show: (one: Subscription) => bytes(Number(one.queued_bytes)) }] : []),
+            ? [{ title: 'Queued', number: true, show: (one: Subscription) => bytes(Number(one.queued_bytes)) }] : []),
           ...(members.some(({ status }) => status !== 'active')
-            ? [{ title: 'State', show: ({ status }: Subscription) => states[status] ?? status }] : []),
+            ? [{ title: 'Status', show: ({ status }: Subscription) => states[status] ?? status }] : []),
           {
             title: '', show: (one) => <Button bare icon="close" onClick={() => kill([one])}>Kill</Button>,
           },
         ]}
       />
-      {members.length > SHOWN && <p class="quiet">The first {SHOWN} of {count(members.length)}</p>}
+      {members.length > SHOWN && <p class="quiet">Showing the first {SHOWN} of {count(members.length)}</p>}
       {killing && (
         <Act
           title={killing.length === 1 ? 'Kill live query' : `Kill ${killing.length} live queries`} danger
@@ -77,9 +77,8 @@ export function Detail({ group, by, again }: { group: Group; by: By; again: () =
           done={again} close={() => kill(undefined)}
         >
           <p>
-            {killing.length === 1 ? `${userName(killing[0]!.user_id)} gets`
-              : `${counted(killing.length, 'subscription')} get`}
-            {' '}an error that says so. The client may ask again.
+            {killing.length === 1 ? userName(killing[0]!.user_id) : counted(killing.length, 'subscription')}
+            {' '}will receive an error. The client can subscribe again.
           </p>
         </Act>
       )}

@@ -31,12 +31,12 @@ function Sum({ samples, subscriptions }: { samples: Sample[]; subscriptions: num
   const stalled = last.live_stalled_clients!;
   return (
     <p class="sum">
-      <b>{count(subscriptions)}</b> {subscriptions === 1 ? 'subscription' : 'subscriptions'} of{' '}
+      <b>{count(subscriptions)}</b> {subscriptions === 1 ? 'subscription' : 'subscriptions'} from{' '}
       <b>{count(last.live_clients!)}</b> {last.live_clients === 1 ? 'client' : 'clients'}
-      <span><b>{rate(recent(rates(samples, 'live_messages_delivered')))}</b> events a second</span>
-      {late !== undefined && <span><b>{duration(late / 1000)}</b> from commit to socket, p99</span>}
+      <span><b>{rate(recent(rates(samples, 'live_messages_delivered')))}</b> events per second</span>
+      {late !== undefined && <span><b>{duration(late / 1000)}</b> delivery latency (p99)</span>}
       {stalled > 0 && (
-        <span class="bad"><b>{count(stalled)}</b> {stalled === 1 ? 'client is' : 'clients are'} behind</span>
+        <span class="bad"><b>{count(stalled)}</b> {stalled === 1 ? 'client is' : 'clients are'} lagging</span>
       )}
     </p>
   );
@@ -53,7 +53,7 @@ const columnsOf = (by: By): TableColumn<Group>[] => [
   by === 'each'
     ? { title: 'User', show: userOf, sort: userOf }
     : {
-      title: by === 'user' ? 'Queries' : 'Listeners', number: true, show: ({ members }) => count(members.length),
+      title: by === 'user' ? 'Queries' : 'Subscribers', number: true, show: ({ members }) => count(members.length),
       sort: ({ members }) => members.length,
     },
   {
@@ -63,11 +63,11 @@ const columnsOf = (by: By): TableColumn<Group>[] => [
   { title: 'Rows', number: true, spare: true, show: ({ rows }) => count(rows), sort: ({ rows }) => rows },
   {
     title: 'Run time', number: true, spare: true, sort: ({ ran }) => ran,
-    show: ({ ran }) => (ran ? <span title="of the server's query threads">{duration(ran)}</span> : '–'),
+    show: ({ ran }) => (ran ? <span title="Time in query threads">{duration(ran)}</span> : '–'),
   },
   {
-    title: 'Unread', number: true, spare: true, sort: ({ queued }) => queued,
-    show: ({ queued }) => (queued ? <b class="bad" title="Its clients have yet to read it">{bytes(queued)}</b> : '–'),
+    title: 'Queued', number: true, spare: true, sort: ({ queued }) => queued,
+    show: ({ queued }) => (queued ? <b class="bad" title="Not yet read by the clients">{bytes(queued)}</b> : '–'),
   },
   {
     title: 'Changes', number: true, spare: true, show: ({ changes }) => count(changes), sort: ({ changes }) => changes,
@@ -97,8 +97,8 @@ export default function LiveQueries() {
         <>
           <Filter label="Filter by query or user" value={typed} set={setTyped} />
           <Choice
-            label="Grouped by" value={by} set={(to) => go(href('live', to), { replace: true })}
-            of={{ query: 'By query', user: 'By user', each: 'Each' }}
+            label="Group by" value={by} set={(to) => go(href('live', to), { replace: true })}
+            of={{ query: 'By query', user: 'By user', each: 'Ungrouped' }}
           />
           {samples.value && samples.value.length > 0 && (
             <Sum samples={samples.value} subscriptions={all.value.length} />
@@ -110,8 +110,8 @@ export default function LiveQueries() {
         of={all} empty={(
           <Empty title="No live queries">
             <p>
-              A live query tells its client each change of its rows. In the <a href={href('sql')}>SQL page</a>, any
-              SELECT becomes one by the switch Live; in an application it is
+              A live query sends row changes to its client. In the <a href={href('sql')}>SQL editor</a>, turn on
+              Live for any SELECT. In an application, use:
             </p>
             <Copied label="Example" text={EXAMPLE} />
           </Empty>
@@ -124,9 +124,9 @@ export default function LiveQueries() {
               hrefOf={(one) => href('live', by, one.key)} columns={columnsOf(by)}
             />
             {groups.length > SHOWN && (
-              <p class="quiet">The {SHOWN} liveliest of {count(groups.length)}; a filter shows others</p>
+              <p class="quiet">Showing the {SHOWN} most active of {count(groups.length)}</p>
             )}
-            {groups.length === 0 && <p class="quiet">No query or user has “{typed}” in it</p>}
+            {groups.length === 0 && <p class="quiet">No results for “{typed}”</p>}
           </div>
         )}
       </States>

@@ -170,7 +170,7 @@ export function Chart(props: ChartProps) {
     <section class="chart">
       <header><h3>{props.title}</h3><Values {...props} /></header>
       <div
-        ref={host} role="slider" tabIndex={0} aria-label={`${props.title}, moment`}
+        ref={host} role="slider" tabIndex={0} aria-label={`${props.title}, time`}
         aria-valuemin={0} aria-valuemax={last} aria-valuenow={place}
         aria-valuetext={moment(new Date(points[place]!.at)).text.slice(11)}
         onKeyDown={(event) => move(event, plot.current!, last)}

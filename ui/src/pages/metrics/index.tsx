@@ -26,48 +26,48 @@ const percent = (n: number) => `${Math.round(n)} %`;
 const times = (of: string) => ({ p99: `${of}_us_p99`, median: `${of}_us_p50` });
 
 const groups: Record<string, ChartOf[]> = {
-  Work: [
+  Workload: [
     {
-      title: 'Requests a second', show: rate,
-      lines: { all: 'http_requests_total', refused: 'http_4xx_total', failed: 'http_5xx_total' },
+      title: 'Requests per second', show: rate,
+      lines: { all: 'http_requests_total', rejected: 'http_4xx_total', failed: 'http_5xx_total' },
     },
-    { title: 'Time of requests', show: micros, lines: times('http_request') },
+    { title: 'Request latency', show: micros, lines: times('http_request') },
     {
-      title: 'Statements a second', show: rate,
+      title: 'Statements per second', show: rate,
       lines: { all: 'statements_total', writes: 'writes_total', slow: 'slow_statements_total' },
     },
-    { title: 'Time of commits', show: micros, lines: times('commit'), optional: true },
+    { title: 'Commit latency', show: micros, lines: times('commit'), optional: true },
   ],
   'Live data': [
-    { title: 'Events a second', show: rate, lines: { events: 'live_messages_delivered' }, optional: true },
-    { title: 'From commit to socket', show: micros, lines: times('live_event'), optional: true },
+    { title: 'Events per second', show: rate, lines: { events: 'live_messages_delivered' }, optional: true },
+    { title: 'Delivery latency', show: micros, lines: times('live_event'), optional: true },
     {
-      title: 'Listeners', show: count, optional: true,
-      lines: { subscriptions: 'active_subscriptions', clients: 'live_clients', behind: 'live_stalled_clients' },
+      title: 'Subscribers', show: count, optional: true,
+      lines: { subscriptions: 'active_subscriptions', clients: 'live_clients', lagging: 'live_stalled_clients' },
     },
     {
-      title: 'Messages of topics a second', show: rate, optional: true,
+      title: 'Topic messages per second', show: rate, optional: true,
       lines: {
-        published: 'topic_messages_published', 'handed out': 'topic_messages_consumed',
-        done: 'topic_messages_acknowledged',
+        published: 'topic_messages_published', delivered: 'topic_messages_consumed',
+        acknowledged: 'topic_messages_acknowledged',
       },
     },
   ],
-  Machine: [
-    { title: 'Processor', show: percent, least: 10, lines: { 'of one core': 'cpu_usage_percent' } },
+  Resources: [
+    { title: 'CPU', show: percent, least: 10, lines: { 'of one core': 'cpu_usage_percent' } },
     {
       title: 'Memory', show: bytes,
       lines: {
-        all: 'memory_rss_bytes', 'new rows': 'store_memtable_bytes', 'blocks of files': 'store_cache_bytes',
-        'rows in memory': 'resident_bytes', streams: 'stream_bytes',
+        all: 'memory_rss_bytes', memtables: 'store_memtable_bytes', 'block cache': 'store_cache_bytes',
+        'resident rows': 'resident_bytes', streams: 'stream_bytes',
       },
     },
-    { title: 'On disk', show: bytes, lines: { store: 'store_disk_bytes' } },
+    { title: 'Disk usage', show: bytes, lines: { store: 'store_disk_bytes' } },
     {
-      title: 'Waiting', show: count, optional: true,
+      title: 'Queue length', show: count, optional: true,
       lines: { queries: 'query_queue_length', 'background work': 'background_queue_length' },
     },
-    { title: 'Open', show: count, lines: { connections: 'active_connections', files: 'open_files_total' } },
+    { title: 'Open handles', show: count, lines: { connections: 'active_connections', files: 'open_files_total' } },
   ],
 };
 
@@ -86,7 +86,7 @@ const isThere = (lines: Line[]) => lines.some(({ points }) => points.some(({ val
 const MINUTE_MS = 60_000;
 const PART_MIN_MS = 20_000; // three samples plus the preceding one, for rates
 const clock = (at: Date) => moment(at).text.slice(11);
-const spans = { 5: '5 minutes', 15: '15 minutes', 60: 'Hour' };
+const spans = { 5: '5 minutes', 15: '15 minutes', 60: '1 hour' };
 
 function Charts({ samples, ...rest }: {
   samples: readonly Sample[];
@@ -116,13 +116,13 @@ export default function Metrics() {
     return all.filter(({ at }) => at >= +from && (!to || at <= +to));
   }, [samples.value, span, part]);
   const zoom = useRef((from: Date, to: Date) => setPart({ from, to: new Date(Math.max(+to, +from + PART_MIN_MS)) }));
-  useKeys('Charts', part ? [{ keys: 'Escape', does: 'Leave the part', run: () => setPart(undefined) }] : []);
+  useKeys('Charts', part ? [{ keys: 'Escape', does: 'Reset zoom', run: () => setPart(undefined) }] : []);
   return (
     <Page
       title="Metrics" follows tools={(
         <>
           <Choice
-            label="The last" value={span} of={spans} set={(to) => {
+            label="Time range" value={span} of={spans} set={(to) => {
               setSpan(to);
               setPart(undefined);
             }}
@@ -130,17 +130,17 @@ export default function Metrics() {
           {part ? (
             <span class="part">
               <b class="num">{clock(part.from)} to {clock(part.to)}</b>
-              <Button bare icon="close" keys="Escape" onClick={() => setPart(undefined)}>Leave the part</Button>
-              <a href={href('logs') + inSpan(part)}>What the log says of it</a>
+              <Button bare icon="close" keys="Escape" onClick={() => setPart(undefined)}>Reset zoom</Button>
+              <a href={href('logs') + inSpan(part)}>View server log</a>
             </span>
-          ) : <span class="quiet hint">Drag over a chart to look closer</span>}
+          ) : <span class="quiet hint">Drag on a chart to zoom in</span>}
         </>
       )}
     >
       <States of={samples}>
         {() => (shown.length > 2 ? <Charts samples={shown} part={part !== undefined} zoom={zoom.current} /> : (
           <Empty title="The server has just started">
-            <p>It keeps its figures every five seconds, for an hour.</p>
+            <p>Metrics are sampled every five seconds and kept for an hour.</p>
           </Empty>
         ))}
       </States>

@@ -19,7 +19,7 @@ export function Failures() {
   return (
     <section>
       <h2>Failed requests</h2>
-      <States of={failures} empty={<p class="quiet">No request has failed since the server was started.</p>}>
+      <States of={failures} empty={<p class="quiet">No failed requests since the server started.</p>}>
         {(all) => (
           <ul class="runs">
             {all.map(({ request_id: id, ended_at: at, error, sql, path }) => (

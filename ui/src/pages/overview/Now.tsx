@@ -45,8 +45,8 @@ export function Now() {
 
   return (
     <section>
-      <h2>Now running</h2>
-      {none ? <p class="quiet">No job, and no statement that takes longer than a moment</p> : (
+      <h2>Running now</h2>
+      {none ? <p class="quiet">No jobs or long-running statements</p> : (
         <>
           <States of={jobs}>
             {(all) => (
@@ -56,9 +56,7 @@ export function Now() {
                   return (
                     <li key={job.job_id}>
                       <a href={href('jobs', job.job_id)}>{does || titleOf(job)}</a>
-                      {job.progress !== null ? <Progress percent={job.progress} />
-                        : job.status === 'retrying' ? <span class="now">tries again</span>
-                        : <span class="quiet">{job.status}</span>}
+                      <JobStatus job={job} />
                     </li>
                   );
                 })}

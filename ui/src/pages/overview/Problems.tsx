@@ -5,9 +5,9 @@ import { Since } from '../../parts/Time.js';
 
 /** Link labels, keyed by the first segment of the target route. */
 const ways: Record<string, string> = {
-  topics: 'Open the topic', jobs: 'Open the job', backups: 'Open backups', storage: 'Open storage',
-  logs: 'Open the log', live: 'Open live queries',
-  cluster: 'Open the cluster',
+  topics: 'Open topic', jobs: 'Open job', backups: 'Open backups', storage: 'Open storage',
+  logs: 'Open server log', live: 'Open live queries',
+  cluster: 'Open cluster',
 };
 
 export function Problems({ of: problems }: { of: readonly Problem[] }) {

@@ -14,7 +14,7 @@ export function Slow() {
   return (
     <section>
       <h2>Slowest statements</h2>
-      <States of={runs} empty={<p class="quiet">No statement has run since the server was started.</p>}>
+      <States of={runs} empty={<p class="quiet">No statements since the server started.</p>}>
         {(all) => (
           <Table
             label="Slowest statements" rows={slowest(all).slice(0, SHOWN)} keyOf={({ sql }) => sql}
@@ -27,8 +27,8 @@ export function Slow() {
                   </button>
                 ),
               },
-              { title: 'Slowest', number: true, show: ({ most }) => duration(most) },
-              { title: 'Runs', number: true, show: ({ runs }) => count(runs) },
+              { title: 'Max time', number: true, show: ({ most }) => duration(most) },
+              { title: 'Calls', number: true, show: ({ runs }) => count(runs) },
             ]}
           />
         )}

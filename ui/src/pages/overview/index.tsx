@@ -32,7 +32,7 @@ interface Figure {
   note: string;
 }
 
-const slowest = (us: number | undefined) => us === undefined ? '' : `99 % within ${duration(us / 1000)}`;
+const slowest = (us: number | undefined) => us === undefined ? '' : `p99 ${duration(us / 1000)}`;
 const sum = (a: readonly Point[], b: readonly Point[]): Point[] =>
   a.map(({ at, value }, i) => ({ at, value: value === null ? null : value + (b[i]!.value ?? 0) }));
 
@@ -40,28 +40,28 @@ function figuresOf(samples: Sample[], free?: number): Figure[] {
   const last = samples.at(-1)!;
   return [
     {
-      title: 'Requests a second', points: rates(samples, 'http_requests_total'), show: rate, mean: true,
+      title: 'Requests per second', points: rates(samples, 'http_requests_total'), show: rate, mean: true,
       note: slowest(worst(levels(samples, 'http_request_us_p99'))),
     },
     {
-      title: 'Failed requests a second', show: rate, mean: true, note: 'wrong statements, passwords, refused rows',
+      title: 'Failed requests per second', show: rate, mean: true, note: 'client and server errors',
       points: sum(rates(samples, 'http_4xx_total'), rates(samples, 'http_5xx_total')),
     },
     {
-      title: 'Commits a second', points: rates(samples, 'commits_total'), show: rate, mean: true,
+      title: 'Commits per second', points: rates(samples, 'commits_total'), show: rate, mean: true,
       note: slowest(worst(levels(samples, 'commit_us_p99'))),
     },
     {
-      title: 'Live events a second', points: rates(samples, 'live_messages_delivered'), show: rate, mean: true,
+      title: 'Live events per second', points: rates(samples, 'live_messages_delivered'), show: rate, mean: true,
       note: counted(last.active_subscriptions!, 'subscription'),
     },
     {
       title: 'Memory', points: levels(samples, 'memory_rss_bytes'), show: bytes,
-      note: `processor ${Math.round(last.cpu_usage_percent!)} %`,
+      note: `CPU ${Math.round(last.cpu_usage_percent!)} %`,
     },
     {
       title: 'Hot store', points: levels(samples, 'store_disk_bytes'), show: bytes,
-      note: free ? `${bytes(free)} of the disk free` : '',
+      note: free ? `${bytes(free)} free on disk` : '',
     },
   ];
 }
@@ -87,11 +87,12 @@ interface Node {
 
 function Headline({ nodes, problems }: { nodes: Node[]; problems: number }) {
   const [{ version, uptime_seconds: up }] = nodes as [Node];
+  const health = problems > 0 ? counted(problems, 'problem') : 'Healthy';
   return (
     <div class="headline">
-      <h2>{away.value ? 'No answer' : problems > 0 ? counted(problems, 'problem') : 'All is well'}</h2>
+      <h2>{away.value ? 'Not responding' : health}</h2>
       <p class="quiet">
-        up {duration(Number(up) * 1000)} · {version} · {nodes.length === 1 ? 'one server' : `${nodes.length} servers`}
+        up {duration(Number(up) * 1000)} · {version} · {nodes.length === 1 ? '1 server' : `${nodes.length} servers`}
       </p>
     </div>
   );
@@ -101,9 +102,9 @@ function Headline({ nodes, problems }: { nodes: Node[]; problems: number }) {
 function First() {
   return (
     <section class="first">
-      <h2>Nothing is stored yet</h2>
+      <h2>No tables yet</h2>
       <p>
-        Begin with a table in which each user has rows of their own, and a live query that shows every change to them.
+        Start with a table that has private rows for each user, and a live query that shows their changes.
       </p>
       <Copied text={FIRST} />
       <Button main icon="sql" onClick={() => void openSql(FIRST, 'First table')}>Open in SQL</Button>
@@ -137,7 +138,7 @@ export default function Overview() {
           )}
         </States>
         {stored?.tables === '0' && <First />}
-        <States of={samples} empty={<p class="quiet">The first figures come within ten seconds.</p>}>
+        <States of={samples} empty={<p class="quiet">Collecting metrics…</p>}>
           {(all) => <Figures samples={all} free={Number(stored?.free)} />}
         </States>
         <div class="columns"><Failures /><Slow /><div><Now /><Failed /></div></div>

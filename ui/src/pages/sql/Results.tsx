@@ -45,19 +45,20 @@ function Rows({ outcome }: { outcome: Outcome }) {
   const { value } = session;
   const isOther = value.state === 'in' && asUser !== value.user.id;
   const isPlan = columns!.length === 1 && columns![0]!.name === 'plan' && /^explain/i.test(sql);
+  const rowCount = cut ? `Showing the first ${counted(ROWS_MAX, 'row')}` : counted(rows!.length, 'row');
   return (
     <>
       <div class="told" role="status">
         <strong class="num">
-          {isPlan ? 'Plan' : cut ? `The first ${counted(ROWS_MAX, 'row')}` : counted(rows!.length, 'row')}
+          {isPlan ? 'Plan' : rowCount}
         </strong>
         <span class="quiet num">{duration(took!)}</span>
         {cut && (
           <span class="quiet">
-            There are more: say LIMIT yourself, or <button
+            For more, add a LIMIT or <button
               type="button" class="link" onClick={() => (studio.limited.value = false)}
             >
-              switch this limit off
+              disable this limit
             </button>
           </span>
         )}
@@ -78,9 +79,9 @@ function One({ outcome }: { outcome: Outcome }) {
     case 'running':
       return null;
     case 'waiting':
-      return <p class="note quiet">Not run: the one before it failed</p>;
+      return <p class="note quiet">Skipped because an earlier statement failed</p>;
     case 'stopped':
-      return <p class="note quiet">Cancelled</p>;
+      return <p class="note quiet">Canceled</p>;
     case 'done':
       return outcome.columns ? <Rows outcome={outcome} />
         : <p class="note" role="status">{outcome.message} <span class="quiet num">{duration(outcome.took!)}</span></p>;
@@ -137,15 +138,16 @@ function Live({ live }: { live: studio.LiveResult }) {
     cell: (row: number, column: number) => rows[row]!.values[shown[column]!.name],
   };
   const since = now - at;
+  const lastChange = since < 2000 ? 'changed just now' : `last change ${duration(since)} ago`;
   return (
     <>
       <div class="told">
         {on
-          ? <b class="now"><i key={changes} class="dot beat" />{state === 'away' ? 'Connecting again' : 'Live'}</b>
+          ? <b class="now"><i key={changes} class="dot beat" />{state === 'away' ? 'Reconnecting' : 'Live'}</b>
           : <b class="quiet">Stopped</b>}
         <span class="num">{state === 'loading' ? 'Loading' : counted(rows.length, 'row')}</span>
         <span class="quiet num">
-          {!at ? 'no change yet' : since < 2000 ? 'changed now' : `last change ${duration(since)} ago`}
+          {at ? lastChange : 'no changes yet'}
         </span>
         <span class="grow" />
         {beside?.message && <span class="quiet" role="status">{beside.message}</span>}
@@ -187,8 +189,8 @@ export function Results() {
       {!live && !outcome && !running && (
         <Empty title="Results appear here">
           <p class="quiet">
-            {/\$\d/.test(studio.current.value.text) ? 'Fill in the values above, and run it.'
-              : 'Write a SELECT, or choose a table. Switch Live on, and watch it move.'}
+            {/\$\d/.test(studio.current.value.text) ? 'Enter the parameters above and run the query.'
+              : 'Run a query or select a table. Turn on Live to watch the result change.'}
           </p>
         </Empty>
       )}

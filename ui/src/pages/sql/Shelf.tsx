@@ -25,22 +25,22 @@ export function Shelf({ close }: { close: () => void }) {
     <Dialog title="Queries" wide close={close}>
       <div class="shelf">
         <input
-          type="search" autofocus aria-label="Find a query" placeholder="Find a query" value={typed}
+          type="search" autofocus aria-label="Search queries" placeholder="Search queries" value={typed}
           onInput={(event) => setTyped(event.currentTarget.value)}
         />
         {error && <Trouble error={error} />}
         <h2>Saved</h2>
-        {kept.length === 0 && <p class="quiet">{typed ? 'No match' : 'Ctrl+S saves the query that is open.'}</p>}
+        {kept.length === 0 && <p class="quiet">{typed ? 'No matches' : 'Ctrl+S saves the current query.'}</p>}
         <ul>
           {kept.map(({ name, sql }) => (
             <li key={name}>
               <button type="button" onClick={() => take(sql, name)}><b>{name}</b><code>{sql}</code></button>
-              <Button bare icon="bin" onClick={() => void forget(name).catch(setError)}>{`Forget ${name}`}</Button>
+              <Button bare icon="bin" onClick={() => void forget(name).catch(setError)}>{`Delete ${name}`}</Button>
             </li>
           ))}
         </ul>
-        <h2>Run before</h2>
-        {past.length === 0 && <p class="quiet">{typed ? 'No match' : 'What you run is kept here.'}</p>}
+        <h2>History</h2>
+        {past.length === 0 && <p class="quiet">{typed ? 'No matches' : 'Queries that you run appear here.'}</p>}
         <ul>
           {past.map(({ sql, at }) => (
             <li key={sql}>
@@ -63,7 +63,7 @@ export function Save({ close }: { close: () => void }) {
     studio.change({ name: name.trim() });
   }
   return (
-    <Form title="Save the query" action="Save" send={send} close={close}>
+    <Form title="Save query" action="Save" send={send} close={close}>
       <Field
         label="Name" autofocus required value={name} set={setName} onFocus={(event) => event.currentTarget.select()}
       />

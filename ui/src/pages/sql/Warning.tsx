@@ -20,7 +20,7 @@ function Touched({ statement, params }: { statement: Statement; params: readonly
   return (
     <li>
       <code>{sql.length > 300 ? `${sql.slice(0, 300)}…` : sql}</code>
-      {count && <b>{error ? 'rows not counted' : rows ? counted(Number(rows), 'row') : 'counting…'}</b>}
+      {count && <b>{error ? 'row count unavailable' : affected}</b>}
     </li>
   );
 }
@@ -32,12 +32,12 @@ export function Warning({ statements, params, run, close }: {
   close: () => void;
 }) {
   return (
-    <Dialog title="This changes what is there" close={close}>
+    <Dialog title="Confirm destructive query" close={close}>
       <div class="act">
         <ul class="touched">
           {statements.map((statement) => <Touched key={statement.from} statement={statement} params={params} />)}
         </ul>
-        {statements.some(changesRows) && <p class="quiet">Each tab asks once before UPDATE and DELETE.</p>}
+        {statements.some(changesRows) && <p class="quiet">UPDATE and DELETE are confirmed once per tab.</p>}
         <div class="buttons">
           <Button autofocus onClick={close}>Cancel</Button>
           <Button

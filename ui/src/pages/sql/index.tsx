@@ -47,10 +47,10 @@ function First() {
     <section class="results">
       <Empty title="No tables yet">
         <p class="quiet">
-          This creates a table in which each user has rows of their own, writes one, and follows it with a live query.
+          This script creates a table with private rows for each user, inserts a row and starts a live query.
         </p>
         <Copied text={FIRST} />
-        <Button main onClick={() => studio.open(FIRST, 'First table', true)}>Run it</Button>
+        <Button main onClick={() => studio.open(FIRST, 'First table', true)}>Run script</Button>
       </Empty>
     </section>
   );
@@ -172,21 +172,21 @@ export default function Studio() {
 
   useCatalog();
   useKeys('SQL', [
-    { keys: 'Ctrl+Enter', does: 'Run the statement at the cursor, or what is selected' },
+    { keys: 'Ctrl+Enter', does: 'Run the selection or the statement at the cursor' },
     { keys: 'Ctrl+Shift+Enter', does: 'Run all' },
-    { keys: 'Ctrl+Shift+E', does: 'Its plan' },
-    { keys: 'Ctrl+S', does: 'Save the query' },
-    { keys: 'Alt+ArrowUp', does: 'What was run before' },
-    { keys: 'Escape', does: 'Cancel what runs', always: true, run: () => running && studio.cancel() },
-    { keys: '.', does: 'Live on and off', run: () => setLive(!following) },
+    { keys: 'Ctrl+Shift+E', does: 'Explain' },
+    { keys: 'Ctrl+S', does: 'Save query' },
+    { keys: 'Alt+ArrowUp', does: 'Previous query in history' },
+    { keys: 'Escape', does: 'Cancel query', always: true, run: () => running && studio.cancel() },
+    { keys: '.', does: 'Toggle Live', run: () => setLive(!following) },
   ]);
   useKeys('Cells', [
-    { keys: 'Space', does: 'The whole value' },
-    { keys: 'Shift+ArrowDown', does: 'Choose more' },
-    { keys: 'Ctrl+C', does: 'Copy, for a spreadsheet' },
+    { keys: 'Space', does: 'Show full value' },
+    { keys: 'Shift+ArrowDown', does: 'Extend selection' },
+    { keys: 'Ctrl+C', does: 'Copy selection' },
   ]);
   useCommands(() => (tables.value ?? []).filter((table) => !isSystem(table)).map((table) =>
-    ({ title: `SELECT from ${fullName(table)}`, note: 'its first rows', icon: 'sql', run: () => look(table) })));
+    ({ title: `SELECT from ${fullName(table)}`, note: 'preview rows', icon: 'sql', run: () => look(table) })));
 
   return (
     <Page title="SQL" fill>
@@ -204,14 +204,14 @@ export default function Studio() {
             <Params count={params} run={() => run()} />
             <span class="grow" />
             {!studio.limited.value && (
-              <Button title="Limit results again" onClick={() => (studio.limited.value = true)}>No limit</Button>
+              <Button title="Restore the row limit" onClick={() => (studio.limited.value = true)}>No limit</Button>
             )}
-            <Button bare icon="save" keys="Ctrl+S" onClick={() => setDialog('save')}>Save the query</Button>
-            <Button bare icon="history" onClick={() => setDialog('shelf')}>Saved and earlier queries</Button>
+            <Button bare icon="save" keys="Ctrl+S" onClick={() => setDialog('save')}>Save query</Button>
+            <Button bare icon="history" onClick={() => setDialog('shelf')}>Saved queries and history</Button>
             <Menu
-              title="Plan" icon="plan" items={[
-                { title: 'Plan', note: 'Ctrl Shift E', run: () => plan(false) },
-                { title: 'Plan and run', note: 'with times', run: () => plan(true) },
+              title="Explain" icon="plan" items={[
+                { title: 'Explain', note: 'Ctrl Shift E', run: () => plan(false) },
+                { title: 'Explain analyze', note: 'runs the query', run: () => plan(true) },
               ]}
             />
           </div>

@@ -35,23 +35,23 @@ export const newStorage: Step = {
     { name: 'id', label: 'Name', hint: 'Letters, digits, - and _' },
     {
       name: 'type', label: 'Type', options: {
-        filesystem: 'A folder', s3: 'S3, MinIO, R2 and others that speak its protocol', gcs: 'Google Cloud Storage',
+        filesystem: 'Local directory', s3: 'S3-compatible (S3, MinIO, R2)', gcs: 'Google Cloud Storage',
         azure: 'Azure Blob Storage',
       },
     },
     {
-      name: 'place', label: 'Place',
-      hint: ({ type }) => (type === 'filesystem' ? 'The whole path, from / on' : 'bucket, or bucket/folder'),
+      name: 'place', label: 'Location',
+      hint: ({ type }) => (type === 'filesystem' ? 'An absolute path' : 'bucket or bucket/prefix'),
     },
     {
       name: 'credentials', label: 'Credentials', optional: true, hint: ({ type }) => ({
-        filesystem: 'A folder needs none', s3: '{"access_key_id": "…", "secret_access_key": "…"}',
-        gcs: 'The JSON file of a service account', azure: '{"account_name": "…", "access_key": "…"}',
+        filesystem: 'Not needed for a directory', s3: '{"access_key_id": "…", "secret_access_key": "…"}',
+        gcs: 'Service account JSON key', azure: '{"account_name": "…", "access_key": "…"}',
       })[type!]!,
     },
     {
       name: 'config', label: 'Configuration', optional: true,
-      hint: ({ type }) => (type === 'filesystem' ? 'A folder has none' : '{"region": "eu-central-1"}'),
+      hint: ({ type }) => (type === 'filesystem' ? 'Not needed for a directory' : '{"region": "eu-central-1"}'),
     },
   ],
   sql: ({ id, type, place, credentials, config }) => [
@@ -69,17 +69,18 @@ function actsOn(storage: Storage): Step[] {
   const { storage_id: id, base_directory: base } = storage;
   return [
     {
-      title: 'Describe', questions: [{ name: 'text', label: 'Description', value: storage.description ?? '' }],
+      title: 'Edit description',
+      questions: [{ name: 'text', label: 'Description', value: storage.description ?? '' }],
       sql: ({ text: words }) => `ALTER STORAGE ${id} SET DESCRIPTION ${text(words!)}`,
     },
     {
-      title: 'Change folders', questions: [
+      title: 'Change path templates', questions: [
         {
-          name: 'user', label: 'Files of USER tables', value: storage.user_tables_template,
+          name: 'user', label: 'Path for USER tables', value: storage.user_tables_template,
           hint: ({ user }) => example(user!, base),
         },
         {
-          name: 'shared', label: 'Files of SHARED tables', value: storage.shared_tables_template,
+          name: 'shared', label: 'Path for SHARED tables', value: storage.shared_tables_template,
           hint: ({ shared }) => example(shared!, base),
         },
       ],
@@ -87,13 +88,13 @@ function actsOn(storage: Storage): Step[] {
         ` SET SHARED_TABLES_TEMPLATE ${text(shared!)}`,
     },
     ...(storage.storage_type === 'filesystem' ? [] : [{
-      title: 'New credentials',
-      questions: [{ name: 'json', label: 'Credentials', hint: 'JSON; they are never shown again' }],
+      title: 'Change credentials',
+      questions: [{ name: 'json', label: 'Credentials', hint: 'In JSON. They are not shown again.' }],
       sql: ({ json }: Answers) => `ALTER STORAGE ${id} SET CREDENTIALS ${text(json!)}`,
     }]),
     ...(id === 'local' ? [] : [{
       title: 'Drop storage', danger: true, name: id, sql: () => `DROP STORAGE ${id}`,
-      about: 'One that archived rows lie in cannot be dropped.',
+      about: 'A storage that contains archived rows cannot be dropped.',
       then: () => go(href('storage'), { replace: true }),
     }]),
   ];
@@ -131,7 +132,7 @@ export function Places({ open }: { open?: string }) {
               { title: 'Name', show: (storage) => storage.storage_id },
               { title: 'Health', show: (storage) => <Health id={storage.storage_id} /> },
               { title: 'Type', spare: true, show: (storage) => storage.storage_type },
-              { title: 'Place', wide: true, spare: true, show: (storage) => <code>{storage.base_directory}</code> },
+              { title: 'Location', wide: true, spare: true, show: (storage) => <code>{storage.base_directory}</code> },
             ]}
           />
         )}
@@ -152,7 +153,7 @@ export function Place({ id, act }: { id: string; act: (doing: Step) => void }) {
           <Facts
             of={{
               Description: storage.description, Type: storage.storage_type,
-              Place: <code>{storage.base_directory}</code>,
+              Location: <code>{storage.base_directory}</code>,
               'USER tables': <code>{storage.user_tables_template}</code>,
               'SHARED tables': <code>{storage.shared_tables_template}</code>,
             }}
@@ -173,8 +174,8 @@ export function Place({ id, act }: { id: string; act: (doing: Step) => void }) {
         {!check.error && found && (
           <Facts
             of={{
-              State: <span class={found.status === 'healthy' ? 'good' : 'bad'}>{found.status}</span>,
-              Problem: found.error, 'Write and read': duration(Number(found.latency_ms)),
+              Status: <span class={found.status === 'healthy' ? 'good' : 'bad'}>{found.status}</span>,
+              Error: found.error, Latency: duration(Number(found.latency_ms)),
               Free: found.total_bytes &&
                 `${bytes(Number(found.total_bytes) - Number(found.used_bytes))} of ${bytes(Number(found.total_bytes))}`,
             }}

@@ -67,12 +67,12 @@ function Sum() {
       <p>
         <b>{bytes(sum)}</b>{' '}
         <span class="quiet">
-          taken{free > 0 && `, ${bytes(free)} free of the disk’s ${bytes(figure('disk_total_bytes'))}`}
+          used{free > 0 && `, ${bytes(free)} of ${bytes(figure('disk_total_bytes'))} free on disk`}
         </span>
       </p>
       <Bar hot={hot} cold={cold} uploads={uploads} most={sum} />
       <ul>
-        <li><i class="hot" />Hot store <span class="quiet">{bytes(hot)}, with indexes, topics and logs</span></li>
+        <li><i class="hot" />Hot store <span class="quiet">{bytes(hot)}, including indexes, topics and logs</span></li>
         <li><i class="cold" />Archived rows <span class="quiet">{bytes(cold)}</span></li>
         <li><i class="uploads" />Uploaded files <span class="quiet">{bytes(uploads)}</span></li>
       </ul>
@@ -89,12 +89,12 @@ function Tables({ open }: { open?: string }) {
   return (
     <section>
       <header class="with-acts">
-        <h2>Sizes</h2><Choice label="Sizes" value={by} set={setBy} of={{ table: 'By table', user: 'By user' }} />
+        <h2>Usage</h2><Choice label="Usage" value={by} set={setBy} of={{ table: 'By table', user: 'By user' }} />
       </header>
       <States
         key={by} of={found} empty={(
-          <Empty title={isTable ? 'There is no table yet' : 'No user has rows of their own'}>
-            <p class="quiet">{isTable ? 'What each takes stands here.' : 'Those are in tables of the type USER.'}</p>
+          <Empty title={isTable ? 'No tables yet' : 'No user data yet'}>
+            <p class="quiet">{isTable ? 'Table sizes appear here.' : 'Rows in USER tables are counted here.'}</p>
           </Empty>
         )}
       >
@@ -129,7 +129,7 @@ function Tables({ open }: { open?: string }) {
           />
         )}
       </States>
-      {found.value?.length === MOST && <p class="quiet">The {MOST} largest</p>}
+      {found.value?.length === MOST && <p class="quiet">Showing the {MOST} largest</p>}
     </section>
   );
 }

@@ -17,11 +17,11 @@ export function Create({ close }: { close: () => void }) {
         : undefined}
     >
       <Field
-        label="Name" placeholder="chat.events" hint="With its namespace" value={name} set={setName}
+        label="Name" placeholder="chat.events" hint="Include the namespace" value={name} set={setName}
       />
       <Field
         label="Partitions" type="number" min={1} max={1024} value={partitions} set={setPartitions}
-        hint="Logs of their own. Messages of one key are in one of them, in order"
+        hint="Messages with the same key go to the same partition, in order"
       />
     </Act>
   );
@@ -35,7 +35,7 @@ export function Publish({ topic, done, close }: { topic: string; done: () => voi
       title="Publish" close={close} done={done}
       sql={`PUBLISH TO ${quotePath(topic)}${key && ` KEY ${quoteText(key)}`} VALUE ${quoteText(value)}`}
     >
-      <Field label="Key" hint="Messages of one key stay in order" value={key} set={setKey} />
+      <Field label="Key" hint="Messages with the same key stay in order" value={key} set={setKey} />
       <div class="field">
         <label for="publish-value">Payload</label>
         <textarea

@@ -31,7 +31,7 @@ async function ahead(place: Place, at: string, partitions: readonly Partition[],
 /** Renders a bar for the fraction of the messages that a group has processed. */
 function Reach({ done, all }: { done: number; all: number }) {
   return (
-    <span class="reach" title={`${count(done)} of ${count(all)} messages done`}>
+    <span class="reach" title={`${count(done)} of ${count(all)} messages processed`}>
       <i style={{ width: `${all ? done / all * 100 : 100}%` }} />
     </span>
   );
@@ -53,32 +53,32 @@ function Replay({ topic, group, partitions, done, close }: {
     [where, partition]).value;
   return (
     <Act
-      title="Set group" done={done} close={close}
+      title="Reset offset" done={done} close={close}
       sql={where && `ALTER TOPIC ${quotePath(topic.topic_id)} SET GROUP ${quoteText(group.id)} ${where}${
         partition && ` PARTITION ${partition}`}`}
     >
       <Select
-        label={`${group.id} goes on at`} value={place} set={setPlace}
-        of={{ earliest: 'the first message', latest: 'the end: only new ones', offset: 'an offset', time: 'a time' }}
+        label={`Resume ${group.id} from`} value={place} set={setPlace}
+        of={{ earliest: 'the first message', latest: 'the end (new only)', offset: 'an offset', time: 'a time' }}
       />
       {place === 'offset' && (
         <Field label="Offset" inputMode="numeric" value={at} set={setAt} />
       )}
       {place === 'time' && (
-        <Field label="Time, UTC" type="datetime-local" step={1} value={at} set={setAt} />
+        <Field label="Time (UTC)" type="datetime-local" step={1} value={at} set={setAt} />
       )}
       {topic.partitions > 1 && (
         <Select
-          label="In" value={partition} set={setPartition}
+          label="Partition" value={partition} set={setPartition}
           of={{
-            '': 'all partitions',
-            ...Object.fromEntries(partitions.map(({ partition_id: id }) => [String(id), `partition ${id}`])),
+            '': 'All partitions',
+            ...Object.fromEntries(partitions.map(({ partition_id: id }) => [String(id), `Partition ${id}`])),
           }}
         />
       )}
       {messages !== undefined && (
         <p>
-          {messages ? `Its workers get ${counted(messages, 'message')} from there.` : 'Nothing waits from there on.'}
+          {messages ? `The group will receive ${counted(messages, 'message')}.` : 'No messages after this position.'}
         </p>
       )}
     </Act>
@@ -99,7 +99,7 @@ export function Groups({ topic, groups, partitions, open, again }: {
   if (groups.length === 0) {
     return (
       <Empty title="No consumer groups yet">
-        <p>A group is there once a worker has consumed in its name:</p>
+        <p>A group is created when a consumer first uses it:</p>
         <Copied text={`CONSUME FROM ${quotePath(topic.topic_id)} GROUP 'workers' FROM EARLIEST LIMIT 10`} />
       </Empty>
     );
@@ -112,15 +112,15 @@ export function Groups({ topic, groups, partitions, open, again }: {
         columns={[
           { title: 'Group', show: ({ id }) => id, sort: ({ id }) => id },
           {
-            title: 'Done', wide: true, spare: true,
+            title: 'Progress', wide: true, spare: true,
             show: ({ lag }) => <Reach done={Math.max(0, all - lag)} all={all} />,
           },
-          { title: 'Behind', number: true, show: ({ lag }) => <b>{count(lag)}</b>, sort: ({ lag }) => lag },
-          { title: 'Held', number: true, spare: true, show: ({ held }) => count(held), sort: ({ held }) => held },
-          { title: 'Workers', number: true, show: ({ consumers }) => consumers, sort: ({ consumers }) => consumers },
+          { title: 'Lag', number: true, show: ({ lag }) => <b>{count(lag)}</b>, sort: ({ lag }) => lag },
+          { title: 'In flight', number: true, spare: true, show: ({ held }) => count(held), sort: ({ held }) => held },
+          { title: 'Consumers', number: true, show: ({ consumers }) => consumers, sort: ({ consumers }) => consumers },
           {
-            title: 'Oldest waits for', spare: true, sort: ({ oldest }) => -(oldest ?? 0),
-            show: ({ oldest }) => (oldest ? <Since at={oldest} /> : <span class="quiet">nothing waits</span>),
+            title: 'Oldest pending', spare: true, sort: ({ oldest }) => -(oldest ?? 0),
+            show: ({ oldest }) => (oldest ? <Since at={oldest} /> : <span class="quiet">none</span>),
           },
         ]}
       />
@@ -131,29 +131,29 @@ export function Groups({ topic, groups, partitions, open, again }: {
             columns={[
               { title: 'Partition', show: (part) => part.partition_id },
               {
-                title: 'Done', wide: true,
+                title: 'Progress', wide: true,
                 show: (part) => {
                   const there = Number(partitions.find(({ partition_id: id }) => id === part.partition_id)?.messages);
                   return <Reach done={Math.max(0, there - Number(part.lag))} all={there} />;
                 },
               },
               {
-                title: 'At', number: true,
+                title: 'Offset', number: true,
                 show: ({ partition_id: id, oldest_unacknowledged_offset: at }) => at &&
                   <a href={href('topics', topic.topic_id, 'messages', `${id}-${at}`)}>{at}</a>,
               },
               {
-                title: 'End', number: true,
+                title: 'End offset', number: true,
                 show: (part) => partitions.find(({ partition_id: id }) => id === part.partition_id)?.next_offset,
               },
-              { title: 'Behind', number: true, show: ({ lag }) => count(Number(lag)) },
-              { title: 'Held', number: true, show: (part) => count(Number(part.in_flight)) },
+              { title: 'Lag', number: true, show: ({ lag }) => count(Number(lag)) },
+              { title: 'In flight', number: true, show: (part) => count(Number(part.in_flight)) },
             ]}
           />
-          <p class="quiet">Last moved <Ago at={chosen.moved} /></p>
+          <p class="quiet">Last updated <Ago at={chosen.moved} /></p>
           <div class="buttons">
-            <Button danger onClick={() => leave(chosen)}>Forget</Button>
-            <Button icon="history" onClick={() => set(chosen)}>Set back or forth</Button>
+            <Button danger onClick={() => leave(chosen)}>Drop</Button>
+            <Button icon="history" onClick={() => set(chosen)}>Reset offset</Button>
           </div>
         </Panel>
       )}
@@ -162,14 +162,14 @@ export function Groups({ topic, groups, partitions, open, again }: {
       )}
       {leaving && (
         <Act
-          title="Forget group" danger close={() => leave(undefined)}
+          title="Drop group" danger close={() => leave(undefined)}
           sql={`ALTER TOPIC ${quotePath(topic.topic_id)} DROP GROUP ${quoteText(leaving.id)}`}
           done={() => {
             go(href('topics', topic.topic_id, 'groups'), { replace: true });
             again();
           }}
         >
-          <p>How far it was is lost. Messages stay; a worker that consumes in its name begins anew.</p>
+          <p>The group’s offsets are deleted, but the messages are kept. A consumer that uses it starts over.</p>
         </Act>
       )}
     </>

@@ -9,14 +9,14 @@ export function SendAgain({ letters, close }: { letters: readonly Message[]; clo
   const topics = [...new Set(found.map(({ letter }) => letter.topic_id))];
   return (
     <Act
-      title="Send again" wide={letters.length > 1} close={close}
+      title="Republish" wide={letters.length > 1} close={close}
       sql={found.map(({ key, letter }) =>
         `PUBLISH TO ${quotePath(letter.topic_id)}${key === null ? '' : ` KEY ${quoteText(key)}`} VALUE ${
           quoteText(letter.payload!)}`).join(';\n')}
     >
       <p>
-        {letters.length === 1 ? 'It goes' : `${counted(letters.length, 'message')} go`} to the end of{' '}
-        {topics.join(' and ')}, for every group that reads there. What lies here stays.
+        {counted(letters.length, 'message')} will be appended to {topics.join(' and ')}, for all consumer groups.
+        The dead letters are kept.
       </p>
     </Act>
   );

@@ -30,10 +30,10 @@ function rowOf(payload: string): string | undefined {
 const story = ({
   topic_id: topic, partition_id: partition, offset, group_id: group, deliveries, reason,
 }: Letter) => ({
-  'Given up by': group,
-  After: deliveries > 0 ? `${deliveries} ${deliveries === 1 ? 'try' : 'tries'}` : undefined,
+  'Consumer group': group,
+  Attempts: deliveries > 0 ? deliveries : undefined,
   Reason: reason,
-  'It was': <a href={href('topics', topic, 'messages', `${partition}-${offset}`)}>message {offset} of {topic}</a>,
+  Original: <a href={href('topics', topic, 'messages', `${partition}-${offset}`)}>message {offset} of {topic}</a>,
 });
 
 /** Renders the panel. `id` is the partition and offset. The message is fetched unless it is passed as `known`. */
@@ -55,26 +55,26 @@ export function Detail({ id, topic, groups, again, known, sendAgain }: {
         again={again} groups={groups.filter((at) => at.deliveries && String(at.partition_id) === partition &&
           at.oldest_unacknowledged_offset === offset)}
       />
-      <States of={found} empty={<Empty title="It is not there any more"><p>Its topic let it go.</p></Empty>}>
+      <States of={found} empty={<Empty title="Message not found"><p>It was removed from the topic.</p></Empty>}>
         {([message]) => {
           const letter = letterOf(message!);
           const text = letter ? letter.payload : message!.payload;
           const row = text && rowOf(text);
           return (
             <div class="message">
-              {text === undefined ? <p class="quiet">It was too large to be kept here.</p>
+              {text === undefined ? <p class="quiet">The payload was too large to store.</p>
                 : <Copied text={layOut(text)} label="Payload" />}
               <div class="buttons">
-                {row && <Button icon="table" onClick={() => void openSql(row, 'Row')}>The row as it is now</Button>}
+                {row && <Button icon="table" onClick={() => void openSql(row, 'Row')}>View current row</Button>}
                 {letter && text !== undefined &&
-                  <Button icon="again" onClick={() => sendAgain(message!)}>Send again</Button>}
+                  <Button icon="again" onClick={() => sendAgain(message!)}>Republish</Button>}
               </div>
               <Facts
                 of={{
                   ...(letter ? story(letter) : { Event: message!.op }),
                   Key: message!.key === null ? undefined : <code>{message!.key}</code>,
-                  Written: <Moment at={new Date(Number(message!.timestamp_ms))} />,
-                  By: message!.user_id && userName(message!.user_id),
+                  Published: <Moment at={new Date(Number(message!.timestamp_ms))} />,
+                  User: message!.user_id && userName(message!.user_id),
                   Partition: message!.partition_id,
                 }}
               />

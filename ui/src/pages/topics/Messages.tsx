@@ -23,7 +23,7 @@ const payload: TableColumn<Message> = {
   show: (message) => <code>{(letterOf(message)?.payload ?? message.payload).slice(0, 400)}</code>,
 };
 const written: TableColumn<Message> = {
-  title: 'Written', show: (one) => <Ago at={new Date(Number(one.timestamp_ms))} />,
+  title: 'Published', show: (one) => <Ago at={new Date(Number(one.timestamp_ms))} />,
 };
 
 const columnsOf = ({ partitions }: Topic, letters: boolean): TableColumn<Message>[] => [
@@ -31,7 +31,7 @@ const columnsOf = ({ partitions }: Topic, letters: boolean): TableColumn<Message
   ...(partitions > 1
     ? [{ title: 'Partition', number: true, spare: true, show: (one: Message) => one.partition_id }] : []),
   ...(letters ? [
-    { title: 'Given up by', show: (one: Message) => letterOf(one)?.group_id },
+    { title: 'Consumer group', show: (one: Message) => letterOf(one)?.group_id },
     { title: 'Reason', spare: true, show: (one: Message) => <span class="quiet">{letterOf(one)?.reason}</span> },
   ] : [
     { title: 'Event', spare: true, show: ({ op }: Message) => <span class="quiet">{op}</span> },
@@ -83,7 +83,7 @@ export function Messages({ topic, letters, groups, again, open }: {
         )}
         {place === 'time' && (
           <input
-            aria-label="Time, UTC" type="datetime-local" step={1} value={at}
+            aria-label="Time (UTC)" type="datetime-local" step={1} value={at}
             onInput={(event) => setAt(event.currentTarget.value)}
           />
         )}
@@ -96,15 +96,15 @@ export function Messages({ topic, letters, groups, again, open }: {
               <option key={i} value={String(i)}>Partition {i}</option>)}
           </select>
         )}
-        <Filter label="Filter what is shown" value={typed} set={setTyped} />
+        <Filter label="Filter messages" value={typed} set={setTyped} />
         {lost.length > 0 && (
-          <Button icon="again" onClick={() => send(lost)}>Send {counted(lost.length, 'letter')} again</Button>
+          <Button icon="again" onClick={() => send(lost)}>Republish {counted(lost.length, 'message')}</Button>
         )}
       </div>
       <States
         of={messages} empty={(
-          <Empty title="No message">
-            <p>{from ? 'There is none from here on.' : `Which ${place}?`}</p>
+          <Empty title="No messages">
+            <p>{from ? 'There are no messages from this position.' : `Enter the start ${place}.`}</p>
           </Empty>
         )}
       >
@@ -117,7 +117,7 @@ export function Messages({ topic, letters, groups, again, open }: {
             />
             {all.length === limit && (
               <p class="cut">
-                The {place === 'latest' ? 'newest' : 'first'} {counted(limit, 'message')}
+                Showing the {place === 'latest' ? 'latest' : 'first'} {counted(limit, 'message')}
                 {limit < MOST && <Button onClick={() => setLimit(Math.min(MOST, limit * 3))}>Show more</Button>}
               </p>
             )}

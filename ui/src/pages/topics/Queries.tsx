@@ -31,20 +31,20 @@ export function Queries({ topic }: { topic: string }) {
     title: 'Add query',
     questions: [
       { name: 'name', label: 'Name' },
-      { name: 'query', label: 'SELECT', hint: 'Such as SELECT id, title FROM app.tasks WHERE due < now()' },
-      { name: 'user', label: 'For user', optional: true, hint: 'Empty: for all of them' },
+      { name: 'query', label: 'SELECT', hint: 'For example: SELECT id, title FROM app.tasks WHERE due < now()' },
+      { name: 'user', label: 'User', optional: true, hint: 'Leave empty for all users' },
     ],
     sql: ({ name, query, user }) => `${alter} ADD QUERY ${quoteName(name!)} (${query})${forUser(user)}`,
   };
   const drop = ({ name, user_id: user }: Query): Step => ({
-    title: 'Drop query', danger: true, about: 'Messages that are there stay.',
+    title: 'Drop query', danger: true, about: 'Existing messages are kept.',
     sql: () => `${alter} DROP QUERY ${quoteText(name)}${forUser(user)}`,
   });
   return (
     <section>
       <h2>Standing queries</h2>
       <States
-        of={found} empty={<p class="quiet">None. A query sends a message whenever its answer changes.</p>}
+        of={found} empty={<p class="quiet">None. A standing query publishes a message when its result changes.</p>}
       >
         {(all) => (
           <>
@@ -53,12 +53,12 @@ export function Queries({ topic }: { topic: string }) {
               columns={[
                 { title: 'Name', show: ({ name }) => unturned(name) },
                 {
-                  title: 'For', spare: true,
+                  title: 'User', spare: true,
                   show: ({ user_id: id }) => (id === null ? <span class="quiet">all users</span> : userName(id)),
                 },
                 { title: 'Query', wide: true, show: ({ query }) => <code title={query}>{unturned(query)}</code> },
                 {
-                  title: 'State',
+                  title: 'Status',
                   show: ({ state, error }) => (error ? <span class="bad" title={error}>{state}: {error}</span> : state),
                 },
                 {
@@ -67,7 +67,7 @@ export function Queries({ topic }: { topic: string }) {
                 },
               ]}
             />
-            {all.length === SHOWN && <p class="quiet">The first {count(SHOWN)}; system.topic_queries has all.</p>}
+            {all.length === SHOWN && <p class="quiet">Showing the first {count(SHOWN)} of system.topic_queries.</p>}
           </>
         )}
       </States>

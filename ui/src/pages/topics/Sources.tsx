@@ -10,7 +10,7 @@ import { Facts, Table } from '../../parts/Table.js';
 import { Queries } from './Queries.js';
 import type { Source, Topic } from './topics.js';
 
-export const payloads: Record<string, string> = { full: 'the whole row', diff: 'what changed', key: 'the key' };
+export const payloads: Record<string, string> = { full: 'full row', diff: 'changed columns', key: 'key only' };
 
 function AddSource({ topic, done, close }: { topic: Topic; done: () => void; close: () => void }) {
   const [table, setTable] = useState('');
@@ -25,13 +25,13 @@ function AddSource({ topic, done, close }: { topic: Topic; done: () => void; clo
       sql={table && `ALTER TOPIC ${quotePath(topic.topic_id)} ADD SOURCE ${table} ON ${op}${
         where.trim() && ` WHERE ${where.trim()}`}${payload === 'full' ? '' : ` WITH (payload = '${payload}')`}`}
     >
-      <Select label="Table" value={table} set={setTable} of={{ '': 'Choose one', ...named(own) }} />
+      <Select label="Table" value={table} set={setTable} of={{ '': 'Select a table', ...named(own) }} />
       <Select
         label="When a row is" value={op} set={setOp}
         of={{ INSERT: 'inserted', UPDATE: 'updated', DELETE: 'deleted' }}
       />
-      <Select label="The message has" value={payload} set={setPayload} of={payloads} />
-      <Field label="Only where" value={where} set={setWhere} placeholder="paid AND total > 100" />
+      <Select label="Payload" value={payload} set={setPayload} of={payloads} />
+      <Field label="Condition" value={where} set={setWhere} placeholder="paid AND total > 100" />
     </Act>
   );
 }
@@ -58,13 +58,13 @@ function optionsOf({ topic_id: id, ...now }: Topic, topics: readonly string[]): 
   return {
     title: 'Change options',
     questions: [
-      { name: 'days', label: 'Messages are kept for, days', type: 'number', value: before.days, hint: '0: for ever' },
-      { name: 'size', label: 'At most in each partition, MiB', type: 'number', value: before.size, hint: '0: any' },
-      { name: 'held', label: 'A worker holds a message for, seconds', type: 'number', value: before.held },
-      { name: 'tries', label: 'Given up after, tries', type: 'number', value: before.tries, hint: '0: never' },
+      { name: 'days', label: 'Retention (days)', type: 'number', value: before.days, hint: '0 keeps messages forever' },
+      { name: 'size', label: 'Partition size limit (MiB)', type: 'number', value: before.size, hint: '0 for no limit' },
+      { name: 'held', label: 'Visibility timeout (seconds)', type: 'number', value: before.held },
+      { name: 'tries', label: 'Maximum deliveries', type: 'number', value: before.tries, hint: '0 for no limit' },
       {
-        name: 'box', label: 'Then goes to', value: before.box, optional: true, options: {
-          '': 'nowhere: it is dropped', ...named(topics.filter((one) => one !== id)),
+        name: 'box', label: 'Dead-letter topic', value: before.box, optional: true, options: {
+          '': 'None (discard the message)', ...named(topics.filter((one) => one !== id)),
         },
       },
     ],
@@ -90,16 +90,16 @@ export function Sources({ topic, topics, again }: {
     <div class="sections">
       <section>
         {topic.routes.length === 0 ? (
-          <p class="quiet">No table feeds it: messages come by PUBLISH, or from a query.</p>
+          <p class="quiet">No source tables. Messages come from PUBLISH or from standing queries.</p>
         ) : (
           <Table
             label="Sources" rows={topic.routes} keyOf={({ table, op }) => `${table} ${op}`}
             columns={[
               { title: 'Table', show: ({ table }) => <code>{table}</code> },
-              { title: 'On', show: ({ op }) => op },
-              { title: 'Message', show: ({ payload }) => payloads[payload] ?? payload },
+              { title: 'Event', show: ({ op }) => op },
+              { title: 'Payload', show: ({ payload }) => payloads[payload] ?? payload },
               {
-                title: topic.routes.some(({ where }) => where) ? 'Only where' : '', wide: true,
+                title: topic.routes.some(({ where }) => where) ? 'Condition' : '', wide: true,
                 show: ({ where }) => where && <code>{where}</code>,
               },
               { title: '', show: (source) => <Button bare icon="close" onClick={() => setAct(source)}>Drop</Button> },
@@ -114,12 +114,12 @@ export function Sources({ topic, topics, again }: {
         <Facts
           of={{
             Partitions: topic.partitions,
-            'Kept for': topic.retention_seconds ? duration(Number(topic.retention_seconds) * 1000) : 'ever',
-            'In each partition': topic.retention_max_bytes ? `at most ${bytes(Number(topic.retention_max_bytes))}`
-              : 'without a limit',
-            'Held by a worker': `at most ${duration(topic.visibility_timeout_seconds * 1000)}`,
-            'Given up after': topic.max_deliveries ? `${count(topic.max_deliveries)} tries` : 'never',
-            'Then goes to': topic.dead_letter
+            Retention: topic.retention_seconds ? duration(Number(topic.retention_seconds) * 1000) : 'forever',
+            'Partition size': topic.retention_max_bytes ? `at most ${bytes(Number(topic.retention_max_bytes))}`
+              : 'no limit',
+            'Visibility timeout': duration(topic.visibility_timeout_seconds * 1000),
+            'Maximum deliveries': topic.max_deliveries ? count(topic.max_deliveries) : 'no limit',
+            'Dead-letter topic': topic.dead_letter
               && <a href={href('topics', topic.dead_letter)}>{topic.dead_letter}</a>,
           }}
         />
@@ -133,7 +133,7 @@ export function Sources({ topic, topics, again }: {
       {act === 'options' && <Do step={{ ...optionsOf(topic, topics), then: again }} close={close} />}
       {act === 'clear' && (
         <Act title="Clear topic" danger name={topic.topic_id} sql={`CLEAR TOPIC ${name}`} done={again} close={close}>
-          <p>Its {messages} go, read or not. Groups and sources stay.</p>
+          <p>This deletes {messages}, consumed or not. Groups and sources are kept.</p>
         </Act>
       )}
       {act === 'drop' && (
@@ -141,7 +141,7 @@ export function Sources({ topic, topics, again }: {
           title="Drop topic" danger name={topic.topic_id} sql={`DROP TOPIC ${name}`} close={close}
           done={() => go(href('topics'))}
         >
-          <p>Its {messages}, its sources and its groups go with it.</p>
+          <p>This also deletes {messages} and all sources and groups.</p>
         </Act>
       )}
       {typeof act === 'object' && (
@@ -149,7 +149,7 @@ export function Sources({ topic, topics, again }: {
           title="Drop source" danger sql={`ALTER TOPIC ${name} DROP SOURCE ${quotePath(act.table)} ON ${
             act.op.toUpperCase()}`} done={again} close={close}
         >
-          <p>Messages that are there stay.</p>
+          <p>Existing messages are kept.</p>
         </Act>
       )}
     </div>

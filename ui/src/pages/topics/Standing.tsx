@@ -17,14 +17,14 @@ export function Standing({ groups, again }: { groups: readonly GroupPart[]; agai
       {groups.map((at) => (
         <section key={at.group_id} class="standing">
           <p>
-            <a href={href('topics', at.topic_id, 'groups', at.group_id)}>{at.group_id}</a> has not got past it
-            {at.oldest_unacknowledged_at && <> for <Since at={at.oldest_unacknowledged_at} /></>}: handed out{' '}
+            <a href={href('topics', at.topic_id, 'groups', at.group_id)}>{at.group_id}</a> has been blocked here
+            {at.oldest_unacknowledged_at && <> for <Since at={at.oldest_unacknowledged_at} /></>}: delivered{' '}
             {at.deliveries === 1 ? 'once' : `${at.deliveries} times`}, not acknowledged
           </p>
           {at.reason && <p class="bad">{at.reason}</p>}
           <div class="buttons">
-            <Button onClick={() => setAct({ skips: true, at })}>Skip it</Button>
-            <Button icon="again" onClick={() => setAct({ skips: false, at })}>Deliver again</Button>
+            <Button onClick={() => setAct({ skips: true, at })}>Skip</Button>
+            <Button icon="again" onClick={() => setAct({ skips: false, at })}>Redeliver</Button>
           </div>
         </section>
       ))}
@@ -34,15 +34,15 @@ export function Standing({ groups, again }: { groups: readonly GroupPart[]; agai
           sql={`ALTER TOPIC ${quotePath(topic)} SET GROUP ${quoteText(group)} SKIP OFFSET ${offset} PARTITION ${
             partition}`}
         >
-          <p>{group} goes on with the next one, and never gets this one again. Other groups do.</p>
+          <p>{group} continues with the next message and will not receive this one. Other groups are not affected.</p>
         </Act>
       )}
       {act && !act.skips && (
         <Act
-          title="Deliver again" done={again} close={close}
+          title="Redeliver" done={again} close={close}
           sql={`NACK ${quotePath(topic)} GROUP ${quoteText(group)} PARTITION ${partition} OFFSET ${offset}`}
         >
-          <p>The next worker of {group} that asks gets it, without the rest that a failed one was given.</p>
+          <p>The next consumer in {group} receives the message without any retry delay.</p>
         </Act>
       )}
     </>

@@ -27,7 +27,7 @@ interface Parts {
 const sourcesOf = ({ topic_id: id, routes }: Topic, all: readonly Topic[]) => [
   ...[...new Set(routes.map(({ table }) => table))].map((table) =>
     `${table} on ${routes.filter((route) => route.table === table).map(({ op }) => op).join(', ')}`),
-  ...all.filter((one) => one.dead_letter === id).map((one) => `what ${one.topic_id} gave up`),
+  ...all.filter((one) => one.dead_letter === id).map((one) => `dead letters of ${one.topic_id}`),
 ].join('; ');
 
 function List({ topics, partitions, groups }: Parts & { topics: Topic[] }) {
@@ -42,18 +42,18 @@ function List({ topics, partitions, groups }: Parts & { topics: Topic[] }) {
       columns={[
         { title: 'Topic', show: ({ topic_id: id }) => id, sort: ({ topic_id: id }) => id },
         {
-          title: 'Fed by', wide: true, spare: true, show: (one) => <span class="quiet">{sourcesOf(one, topics)}</span>,
+          title: 'Sources', wide: true, spare: true, show: (one) => <span class="quiet">{sourcesOf(one, topics)}</span>,
         },
         { title: 'Messages', number: true, show: (one) => count(Number(one.messages)), sort: (one) => +one.messages },
         {
           title: 'Size', number: true, spare: true, show: (one) => bytes(Number(one.bytes)), sort: (one) => +one.bytes,
         },
         {
-          title: 'Furthest behind', sort: (one) => worst(one)?.lag ?? -1,
+          title: 'Highest lag', sort: (one) => worst(one)?.lag ?? -1,
           show: (one) => {
             const group = worst(one);
             return group ? <>{count(group.lag)} <span class="quiet">{group.id}</span></>
-              : <span class="quiet">nobody reads</span>;
+              : <span class="quiet">no consumers</span>;
           },
         },
         {
@@ -80,7 +80,7 @@ function One({ topic, topics, partitions, groups, again }: Parts & {
     <>
       <p class="topic-head">
         <Choice
-          label="Part" value={tab} set={(to) => go(href('topics', id, to))}
+          label="Section" value={tab} set={(to) => go(href('topics', id, to))}
           of={{ messages: 'Messages', groups: mine.length ? `Groups ${mine.length}` : 'Groups', sources: 'Sources' }}
         />
         <span class="quiet num">
@@ -127,8 +127,8 @@ export default function Topics() {
     >
       <States
         of={topics} empty={(
-          <Empty title="There is no topic yet">
-            <p>A topic is a log of messages for workers. What happens to rows becomes one, in the same commit:</p>
+          <Empty title="No topics yet">
+            <p>A topic is a message log for consumers. Row changes can be published to it in the same commit:</p>
             <Copied text={EXAMPLE} />
             <Button main icon="sql" onClick={() => void openSql(EXAMPLE, 'First topic')}>Open in SQL</Button>
           </Empty>
@@ -140,7 +140,7 @@ export default function Topics() {
             return <List topics={found} {...parts} />;
           }
           return topic ? <One key={id} topic={topic} topics={found} {...parts} again={again} />
-            : <Empty title={`There is no topic ${id}`}><p><a href={href('topics')}>All topics</a></p></Empty>;
+            : <Empty title={`Topic ${id} not found`}><p><a href={href('topics')}>All topics</a></p></Empty>;
         }}
       </States>
       {form === 'create' && <Create close={() => setForm(false)} />}

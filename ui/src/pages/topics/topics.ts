@@ -123,7 +123,7 @@ export function letterOf({ payload: text }: Message): Letter | undefined {
 /** The position at which reading starts or a consumer group resumes. */
 export type Place = 'latest' | 'earliest' | 'offset' | 'time';
 export const places: Record<Place, string> = {
-  latest: 'Newest', earliest: 'First', offset: 'Offset', time: 'Time',
+  latest: 'Latest', earliest: 'Earliest', offset: 'Offset', time: 'Time',
 };
 
 /** Formats a position for CONSUME or SET GROUP. Returns undefined if `at` is not a valid offset or UTC time. */

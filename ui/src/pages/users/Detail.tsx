@@ -43,8 +43,8 @@ export function Detail({ user, act }: { user: User; act: (doing: Step) => void }
     <Panel title={name} back={href('users')}>
       <Facts
         of={{
-          Id: name === id ? undefined : <code>{id}</code>,
-          Role: user.role, 'E-mail': user.email, Created: <Moment at={user.created_at} />,
+          ID: name === id ? undefined : <code>{id}</code>,
+          Role: user.role, Email: user.email, Created: <Moment at={user.created_at} />,
           'Last login': <Moment at={user.last_login_at} />,
           Dropped: user.deleted_at && <Moment at={user.deleted_at} />,
           Storage: user.storage_id && <a href={href('storage', 'place', user.storage_id)}>{user.storage_id}</a>,
@@ -72,11 +72,11 @@ function Stored({ id }: { id: string }) {
     hot_bytes + cold_bytes + upload_bytes AS bytes FROM system.user_stats WHERE user_id = $1 ORDER BY 3 DESC`, [id]);
   return (
     <section>
-      <h2>Rows of their own</h2>
+      <h2>Storage usage</h2>
       <States of={found} empty={<p class="quiet">None</p>}>
         {(all) => (
           <Table
-            label="Rows of their own" rows={all} keyOf={({ name }) => name}
+            label="Storage usage" rows={all} keyOf={({ name }) => name}
             columns={[
               {
                 title: 'Table', wide: true,
@@ -121,21 +121,21 @@ function Entries({ id }: { id: string }) {
     WHERE actor_user_id = $1 OR subject_user_id = $1 ORDER BY timestamp DESC LIMIT ${ENTRIES}`, [id]);
   return (
     <section>
-      <h2>In the audit log</h2>
-      <States of={found} empty={<p class="quiet">Nothing.</p>}>
+      <h2>Audit log</h2>
+      <States of={found} empty={<p class="quiet">No entries</p>}>
         {(all) => (
           <>
             <Table
               label="Audit log" rows={all} keyOf={(one) => one.audit_id}
               columns={[
-                { title: 'When', show: (one) => <Ago at={one.timestamp} /> },
+                { title: 'Time', show: (one) => <Ago at={one.timestamp} /> },
                 {
-                  title: 'What', wide: true,
+                  title: 'Action', wide: true,
                   show: ({ action, target }) => `${action.toLowerCase().replaceAll('_', ' ')} ${targetName(target)}`,
                 },
               ]}
             />
-            {all.length === ENTRIES && <p class="quiet">The newest {ENTRIES} entries</p>}
+            {all.length === ENTRIES && <p class="quiet">Showing the latest {ENTRIES} entries</p>}
           </>
         )}
       </States>

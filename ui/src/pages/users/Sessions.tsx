@@ -23,20 +23,20 @@ export function Sessions({ id }: { id: string }) {
   return (
     <section>
       <header class="with-acts">
-        <h2>Logged in</h2><span class="grow" />
+        <h2>Sessions</h2><span class="grow" />
         {(found.value?.length ?? 0) > 1 && <Button onClick={() => end(found.value)}>End all</Button>}
       </header>
-      <States of={found} empty={<p class="quiet">Nowhere</p>}>
+      <States of={found} empty={<p class="quiet">No active sessions</p>}>
         {(all) => (
           <Table
-            label="Logged in" rows={all} keyOf={(one) => one.session_id}
+            label="Sessions" rows={all} keyOf={(one) => one.session_id}
             columns={[
               {
-                title: 'With', wide: true,
+                title: 'Client', wide: true,
                 show: ({ user_agent: agent }) =>
                   <span title={agent ?? ''}>{agent ? programOf(agent) : 'unknown'}</span>,
               },
-              { title: 'From', show: ({ client_addr: address }) => <code>{address}</code> },
+              { title: 'Address', show: ({ client_addr: address }) => <code>{address}</code> },
               { title: 'Last seen', show: (one) => <Ago at={one.last_seen_at} /> },
               { title: '', show: (one) => <Button bare icon="close" onClick={() => end([one])}>End session</Button> },
             ]}
@@ -49,7 +49,7 @@ export function Sessions({ id }: { id: string }) {
           sql={ending.map((one) => `KILL SESSION ${quoteText(one.session_id)}`).join(';\n')} done={found.again}
           close={() => end(undefined)}
         >
-          <p>{id} is logged out there at once, and can log in again with the password.</p>
+          <p>{id} is logged out immediately, but can log in again.</p>
         </Act>
       )}
     </section>

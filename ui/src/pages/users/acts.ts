@@ -9,11 +9,11 @@ import { named } from '../../parts/controls.js';
 import type { User } from './index.js';
 
 const roles = {
-  user: 'user: their own rows', service: 'service: writes shared tables, acts for users', dba: 'dba: everything',
+  user: 'user: own rows only', service: 'service: writes shared tables, acts as users', dba: 'dba: full access',
 };
 const password = (): Question => ({
   name: 'password', label: 'Password', value: newPassword(), copies: true,
-  hint: 'Made up just now. Take it along: it is shown only here.',
+  hint: 'Generated password. Copy it now, because it is not shown again.',
 });
 
 export const newUser: Step = {
@@ -21,7 +21,7 @@ export const newUser: Step = {
   get questions() {
     return [
       { name: 'name', label: 'Name' }, password(), { name: 'role', label: 'Role', options: roles },
-      { name: 'email', label: 'E-mail', optional: true },
+      { name: 'email', label: 'Email', optional: true },
     ];
   },
   sql: ({ name, password: secret, role, email }) =>
@@ -33,12 +33,12 @@ export function actsOn(user: User, graceDays: string, storages: readonly string[
   const name = text(user.user_id);
   const erase: Step = {
     title: 'Erase now', danger: true, name: nameOfAccount(user),
-    about: 'All that is stored for this user goes for good: rows, archived files, exports, the account. ' +
-      'A receipt stays. Rows in shared tables belong to everybody, and stay.',
+    about: 'This permanently deletes the account with its rows, archived files and exports. ' +
+      'An erasure receipt and rows in shared tables are kept.',
     sql: () => `DROP USER ${name} IMMEDIATELY`,
   };
   if (user.deleted_at) {
-    return [{ title: 'Restore', about: 'The user can log in again, and has all rows back.',
+    return [{ title: 'Restore', about: 'The user can log in again, and all rows are restored.',
       sql: () => `RESTORE USER ${name}` }, erase];
   }
   return [
@@ -47,26 +47,26 @@ export function actsOn(user: User, graceDays: string, storages: readonly string[
       sql: ({ role }) => `ALTER USER ${name} SET ROLE '${role}'`,
     },
     {
-      title: 'New password', questions: [password()],
+      title: 'Reset password', questions: [password()],
       sql: ({ password: secret }) => `ALTER USER ${name} SET PASSWORD ${text(secret!)}`,
     },
     {
-      title: 'Change e-mail', questions: [{ name: 'email', label: 'E-mail', value: user.email ?? '' }],
+      title: 'Change email', questions: [{ name: 'email', label: 'Email', value: user.email ?? '' }],
       sql: ({ email }) => `ALTER USER ${name} SET EMAIL ${text(email!)}`,
     },
     ...(storages.length < 2 ? [] : [{
       title: 'Change storage',
       questions: [{
         name: 'storage', label: 'Storage', value: user.storage_id ?? '', optional: true,
-        options: { '': 'that of each table', ...named(storages) },
-        hint: 'For rows that are archived from now on, of tables with USE_USER_STORAGE',
+        options: { '': 'Table default', ...named(storages) },
+        hint: 'Applies to rows archived from now on, in tables with USE_USER_STORAGE',
       }],
       sql: ({ storage }: Answers) => `ALTER USER ${name} SET STORAGE ${storage ? text(storage) : 'DEFAULT'}`,
     }]),
     {
       title: 'Drop user', danger: true,
-      about: `The user is logged out everywhere, at once. For ${graceDays} days everything is kept, and Restore ` +
-        'brings it back; then it is erased.',
+      about: `The user is logged out immediately. The account can be restored for ${graceDays} days, ` +
+        'after which it is erased.',
       sql: () => `DROP USER ${name}`,
     },
     erase,

@@ -50,12 +50,12 @@ export default function Users() {
       title="Users" follows actions={<Button icon="plus" onClick={() => setDoing(newUser)}>New user</Button>}
       tools={(
         <>
-          <Filter label="Name or e-mail" value={typed} set={setTyped} />
-          {isCut && <span class="quiet">First {count(ROWS_MAX)}. Type to find others.</span>}
+          <Filter label="Name or email" value={typed} set={setTyped} />
+          {isCut && <span class="quiet">Showing the first {count(ROWS_MAX)}. Search to find others.</span>}
         </>
       )}
     >
-      <States of={users} empty={<Empty title="No such user" />}>
+      <States of={users} empty={<Empty title="No matching users" />}>
         {(all) => (
           <Table
             label="Users" rows={all.slice(0, ROWS_MAX)} keyOf={(user) => user.user_id} open={id}
@@ -80,7 +80,7 @@ export default function Users() {
                 show: (user) => (user.follows === '0' ? '' : count(Number(user.follows))),
               },
               {
-                title: all.some(otherEmail) ? 'E-mail' : '', wide: true, spare: true,
+                title: all.some(otherEmail) ? 'Email' : '', wide: true, spare: true,
                 show: (user) => <span class="quiet">{otherEmail(user)}</span>,
               },
             ]}

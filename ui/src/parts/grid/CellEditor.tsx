@@ -96,7 +96,7 @@ export function CellEditor({ column, text, typed: first, input: tell, end }: Cel
         </textarea>
       )}
       {canBeNull && !isMissing && <button {...stay} onClick={() => leave(null)}>NULL</button>}
-      {isMissing && column.data_type === 'Text' && <button {...stay} onClick={() => leave('')}>Empty text</button>}
+      {isMissing && column.data_type === 'Text' && <button {...stay} onClick={() => leave('')}>Empty string</button>}
     </div>
   );
 }

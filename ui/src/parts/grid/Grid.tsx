@@ -160,7 +160,7 @@ export function Grid(props: GridProps) {
       // The edited row is gone. Close the editor, so that further typing cannot change another row.
       setEditing(undefined);
       const column = columns[heldEditing.column]!;
-      setWhole({ column, text: typing.current, note: 'This row has gone. You have typed:' });
+      setWhole({ column, text: typing.current, note: 'This row is no longer available. Your input:' });
     }
   });
 
